@@ -374,7 +374,7 @@ pub struct CopyRequest {
     pub topic_id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
     pub change: ::core::option::Option<copy_request::Change>,
 }
 /// Nested message and enum types in `CopyRequest`.
@@ -437,6 +437,9 @@ pub mod copy_request {
         /// Makes the partition's whole topic refuse appends, or accept them again.
         #[prost(bool, tag = "10")]
         SetMoved(bool),
+        /// Asks for the first page of outcomes with this number or a higher one, as guards.
+        #[prost(uint64, tag = "11")]
+        ReadPage(u64),
     }
 }
 #[allow(clippy::all)]
@@ -495,6 +498,9 @@ pub struct CopyState {
     /// With `read_guards`: the partition was added later.
     #[prost(bool, tag = "15")]
     pub inherits_fences: bool,
+    /// With `read_page`: the number to ask for next, unless there was no page.
+    #[prost(uint64, optional, tag = "16")]
+    pub next_page: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `CopyState`.
 pub mod copy_state {
@@ -814,6 +820,94 @@ pub struct CheckNodeResponse {
     /// Empty if it is safe to stop.
     #[prost(string, repeated, tag = "3")]
     pub objections: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexedPartition {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub group: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindKeyRequest {
+    #[prost(message, optional, tag = "1")]
+    pub partition: ::core::option::Option<IndexedPartition>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint64, optional, tag = "3")]
+    pub history_from: ::core::option::Option<u64>,
+    #[prost(bool, tag = "4")]
+    pub is_stale: bool,
+    #[prost(bool, tag = "5")]
+    pub omits_record: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindKeyResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<FoundRecord>,
+    #[prost(string, optional, tag = "2")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub is_in_transaction: bool,
+    #[prost(uint64, tag = "4")]
+    pub next: u64,
+    #[prost(uint64, tag = "5")]
+    pub stable: u64,
+    #[prost(uint64, tag = "6")]
+    pub tail: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundRecord {
+    /// It has only this record.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub batch: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub hash: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindSavedRequest {
+    #[prost(message, optional, tag = "1")]
+    pub partition: ::core::option::Option<IndexedPartition>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub is_stale: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindSavedResponse {
+    /// As in the command of a request.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub saved: ::prost::bytes::Bytes,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexProgressRequest {
+    #[prost(message, optional, tag = "1")]
+    pub partition: ::core::option::Option<IndexedPartition>,
+    #[prost(string, tag = "2")]
+    pub index_name: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexProgressResponse {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(uint64, tag = "2")]
+    pub indexed: u64,
+    #[prost(uint64, tag = "3")]
+    pub tail: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub misplaced: ::core::option::Option<u64>,
 }
 /// Generated client implementations.
 pub mod schemas_client {
@@ -3853,6 +3947,452 @@ pub mod maintenance_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "balsa.internal.Maintenance";
     impl<T> tonic::server::NamedService for MaintenanceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod indexes_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// A node without a replica of a partition asks one that has it. These calls are never forwarded.
+    #[derive(Debug, Clone)]
+    pub struct IndexesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl IndexesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> IndexesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> IndexesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            IndexesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        pub async fn find_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindKeyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Indexes/FindKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Indexes", "FindKey"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        /// The outcome of an earlier request, if it is in a page of the log.
+        pub async fn find_saved(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindSavedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindSavedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Indexes/FindSaved",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Indexes", "FindSaved"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        pub async fn index_progress(
+            &mut self,
+            request: impl tonic::IntoRequest<super::IndexProgressRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::IndexProgressResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Indexes/IndexProgress",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Indexes", "IndexProgress"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod indexes_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with IndexesServer.
+    pub trait Indexes: std::marker::Send + std::marker::Sync + 'static {
+        fn find_key(
+            &self,
+            request: tonic::Request<super::FindKeyRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::FindKeyResponse>, tonic::Status>> + std::marker::Send;
+        /// The outcome of an earlier request, if it is in a page of the log.
+        fn find_saved(
+            &self,
+            request: tonic::Request<super::FindSavedRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::FindSavedResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+        fn index_progress(
+            &self,
+            request: tonic::Request<super::IndexProgressRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::IndexProgressResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+    }
+    /// A node without a replica of a partition asks one that has it. These calls are never forwarded.
+    #[derive(Debug)]
+    pub struct IndexesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> IndexesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for IndexesServer<T>
+    where
+        T: Indexes,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/balsa.internal.Indexes/FindKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindKeySvc<T: Indexes>(pub Arc<T>);
+                    impl<T: Indexes> tonic::server::UnaryService<super::FindKeyRequest>
+                    for FindKeySvc<T> {
+                        type Response = super::FindKeyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Indexes>::find_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindKeySvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Indexes/FindSaved" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindSavedSvc<T: Indexes>(pub Arc<T>);
+                    impl<T: Indexes> tonic::server::UnaryService<super::FindSavedRequest>
+                    for FindSavedSvc<T> {
+                        type Response = super::FindSavedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindSavedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Indexes>::find_saved(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindSavedSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Indexes/IndexProgress" => {
+                    #[allow(non_camel_case_types)]
+                    struct IndexProgressSvc<T: Indexes>(pub Arc<T>);
+                    impl<
+                        T: Indexes,
+                    > tonic::server::UnaryService<super::IndexProgressRequest>
+                    for IndexProgressSvc<T> {
+                        type Response = super::IndexProgressResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::IndexProgressRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Indexes>::index_progress(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = IndexProgressSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for IndexesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "balsa.internal.Indexes";
+    impl<T> tonic::server::NamedService for IndexesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -24,6 +24,9 @@ pub struct Topic {
     /// absent in lists and catalog events
     #[prost(message, optional, tag = "9")]
     pub settings: ::core::option::Option<Settings>,
+    /// murmur2, crc32 or fnv1a if it is indexed: keys in other partitions are refused
+    #[prost(string, tag = "10")]
+    pub index_partitioner: ::prost::alloc::string::String,
 }
 /// The settings that are set on a topic or group, under Kafka's names. All others have their defaults.
 #[allow(clippy::all)]
@@ -1231,6 +1234,34 @@ pub struct TrimResponse {
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFencesRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListFencesResponse {
+    /// by name
+    #[prost(message, repeated, tag = "1")]
+    pub fences: ::prost::alloc::vec::Vec<Fence>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveFenceRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveFenceResponse {
+    /// false if no partition had it
+    #[prost(bool, tag = "1")]
+    pub removed: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseFenceRequest {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
@@ -2079,6 +2110,9 @@ pub struct ErrorDetail {
     /// the bound or the actual number it was held against
     #[prost(uint64, tag = "5")]
     pub limit: u64,
+    /// with KEY_CHANGED: the key's version, unless it is absent
+    #[prost(string, optional, tag = "6")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// An operation on some topics, groups or keys, or on the cluster.
 #[allow(clippy::all)]
@@ -2744,6 +2778,150 @@ pub struct RecoverPartitionResponse {
     pub survivor: u32,
 }
 #[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendToKeyRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// all of them are appended, or none; they need no key, and one without a value deletes it
+    #[prost(message, repeated, tag = "3")]
+    pub records: ::prost::alloc::vec::Vec<Record>,
+    #[prost(message, optional, tag = "6")]
+    pub fence: ::core::option::Option<Fence>,
+    /// Any unique text, such as a UUID; no call opens it. It has one request at a time. Each new request has a higher sequence,
+    /// and a retry is unchanged: it gets the first attempt's offsets, or its refusal.
+    #[prost(string, tag = "7")]
+    pub session: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub sequence: u64,
+    /// it needs a session
+    #[prost(oneof = "append_to_key_request::Condition", tags = "4, 5")]
+    pub condition: ::core::option::Option<append_to_key_request::Condition>,
+}
+/// Nested message and enum types in `AppendToKeyRequest`.
+pub mod append_to_key_request {
+    /// it needs a session
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Condition {
+        #[prost(string, tag = "4")]
+        IfVersion(::prost::alloc::string::String),
+        #[prost(bool, tag = "5")]
+        IfAbsent(bool),
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendToKeyResponse {
+    #[prost(message, optional, tag = "1")]
+    pub receipt: ::core::option::Option<Receipt>,
+    /// of the last record; absent if that deletes the key
+    #[prost(string, optional, tag = "2")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadKeyRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// asks for the key's records from this offset on, with tombstones, instead of the newest
+    #[prost(uint64, optional, tag = "3")]
+    pub history_from: ::core::option::Option<u64>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadKeyResponse {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// none if the key is absent
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<KeyRecord>,
+    /// where a history continues; absent if it is complete
+    #[prost(uint64, optional, tag = "3")]
+    pub next_offset: ::core::option::Option<u64>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyRecord {
+    #[prost(message, optional, tag = "1")]
+    pub record: ::core::option::Option<Record>,
+    /// opaque
+    #[prost(string, tag = "2")]
+    pub version: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeIndexRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexStatus {
+    #[prost(enumeration = "index_status::State", tag = "1")]
+    pub state: i32,
+    /// in all partitions
+    #[prost(uint64, tag = "2")]
+    pub offsets: u64,
+    #[prost(uint64, tag = "3")]
+    pub indexed_offsets: u64,
+    /// where that record is
+    #[prost(uint32, tag = "4")]
+    pub misplaced_partition: u32,
+    #[prost(uint64, tag = "5")]
+    pub misplaced_offset: u64,
+}
+/// Nested message and enum types in `IndexStatus`.
+pub mod index_status {
+    #[allow(clippy::all)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        NoIndex = 0,
+        Building = 1,
+        Ready = 2,
+        /// an earlier record is not in its key's partition
+        Unusable = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::NoIndex => "NO_INDEX",
+                Self::Building => "BUILDING",
+                Self::Ready => "READY",
+                Self::Unusable => "UNUSABLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NO_INDEX" => Some(Self::NoIndex),
+                "BUILDING" => Some(Self::Building),
+                "READY" => Some(Self::Ready),
+                "UNUSABLE" => Some(Self::Unusable),
+                _ => None,
+            }
+        }
+    }
+}
+#[allow(clippy::all)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeState {
@@ -2900,6 +3078,10 @@ pub enum Reason {
     NotACopy = 43,
     /// of the topic's message.timestamp.\*.max.ms
     TimestampOutOfRange = 44,
+    /// the key does not have the expected version; also the retry of a refused request
+    KeyChanged = 45,
+    /// an open transaction has written the key; send the request again
+    KeyInTransaction = 46,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2953,6 +3135,8 @@ impl Reason {
             Self::Diverged => "DIVERGED",
             Self::NotACopy => "NOT_A_COPY",
             Self::TimestampOutOfRange => "TIMESTAMP_OUT_OF_RANGE",
+            Self::KeyChanged => "KEY_CHANGED",
+            Self::KeyInTransaction => "KEY_IN_TRANSACTION",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3003,6 +3187,8 @@ impl Reason {
             "DIVERGED" => Some(Self::Diverged),
             "NOT_A_COPY" => Some(Self::NotACopy),
             "TIMESTAMP_OUT_OF_RANGE" => Some(Self::TimestampOutOfRange),
+            "KEY_CHANGED" => Some(Self::KeyChanged),
+            "KEY_IN_TRANSACTION" => Some(Self::KeyInTransaction),
             _ => None,
         }
     }
@@ -3301,6 +3487,27 @@ pub mod topics_client {
                 .insert(GrpcMethod::new("balsa.v1.Topics", "DescribeCompaction"));
             crate::shared::call(&mut self.inner, req, path).await
         }
+        /// Whether the key index of a topic answers lookups, and how far it is built.
+        pub async fn describe_index(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeIndexRequest>,
+        ) -> std::result::Result<tonic::Response<super::IndexStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.v1.Topics/DescribeIndex",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.v1.Topics", "DescribeIndex"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3376,6 +3583,11 @@ pub mod topics_server {
             tonic::Response<super::CompactionStatus>,
             tonic::Status,
         >> + std::marker::Send;
+        /// Whether the key index of a topic answers lookups, and how far it is built.
+        fn describe_index(
+            &self,
+            request: tonic::Request<super::DescribeIndexRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::IndexStatus>, tonic::Status>> + std::marker::Send;
     }
     /// The catalog: topics and their partitions.
     #[derive(Debug)]
@@ -3853,6 +4065,51 @@ pub mod topics_server {
                     };
                     Box::pin(fut)
                 }
+                "/balsa.v1.Topics/DescribeIndex" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeIndexSvc<T: Topics>(pub Arc<T>);
+                    impl<
+                        T: Topics,
+                    > tonic::server::UnaryService<super::DescribeIndexRequest>
+                    for DescribeIndexSvc<T> {
+                        type Response = super::IndexStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeIndexRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topics>::describe_index(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeIndexSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -4115,6 +4372,48 @@ pub mod log_client {
             req.extensions_mut().insert(GrpcMethod::new("balsa.v1.Log", "RaiseFence"));
             crate::shared::call(&mut self.inner, req, path).await
         }
+        /// The fences of a topic, each with the highest token that one of its partitions has seen.
+        pub async fn list_fences(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFencesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListFencesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static("/balsa.v1.Log/ListFences");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("balsa.v1.Log", "ListFences"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        /// Removes a fence from all partitions of a topic. Any token is then accepted again, also that of an earlier holder.
+        pub async fn remove_fence(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveFenceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveFenceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static("/balsa.v1.Log/RemoveFence");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("balsa.v1.Log", "RemoveFence"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
         /// Advances the start offset of a partition. Earlier records can no longer be read, and their segments are deleted.
         pub async fn trim(
             &mut self,
@@ -4198,6 +4497,22 @@ pub mod log_server {
             &self,
             request: tonic::Request<super::RaiseFenceRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::Receipt>, tonic::Status>> + std::marker::Send;
+        /// The fences of a topic, each with the highest token that one of its partitions has seen.
+        fn list_fences(
+            &self,
+            request: tonic::Request<super::ListFencesRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::ListFencesResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+        /// Removes a fence from all partitions of a topic. Any token is then accepted again, also that of an earlier holder.
+        fn remove_fence(
+            &self,
+            request: tonic::Request<super::RemoveFenceRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::RemoveFenceResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
         /// Advances the start offset of a partition. Earlier records can no longer be read, and their segments are deleted.
         fn trim(
             &self,
@@ -4547,6 +4862,92 @@ pub mod log_server {
                     };
                     Box::pin(fut)
                 }
+                "/balsa.v1.Log/ListFences" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListFencesSvc<T: Log>(pub Arc<T>);
+                    impl<T: Log> tonic::server::UnaryService<super::ListFencesRequest>
+                    for ListFencesSvc<T> {
+                        type Response = super::ListFencesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListFencesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Log>::list_fences(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListFencesSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.v1.Log/RemoveFence" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveFenceSvc<T: Log>(pub Arc<T>);
+                    impl<T: Log> tonic::server::UnaryService<super::RemoveFenceRequest>
+                    for RemoveFenceSvc<T> {
+                        type Response = super::RemoveFenceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveFenceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Log>::remove_fence(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveFenceSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/balsa.v1.Log/Trim" => {
                     #[allow(non_camel_case_types)]
                     struct TrimSvc<T: Log>(pub Arc<T>);
@@ -4770,6 +5171,51 @@ pub mod records_client {
                 .insert(GrpcMethod::new("balsa.v1.Records", "ReadRecords"));
             crate::shared::call(&mut self.inner, req, path).await
         }
+        /// Appends records for one key of an indexed topic, perhaps only if the key has a certain version or is absent.
+        pub async fn append_to_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppendToKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AppendToKeyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.v1.Records/AppendToKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.v1.Records", "AppendToKey"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        /// Reads the newest record of a key of an indexed topic, or its history. It is linearizable on any node.
+        pub async fn read_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadKeyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static("/balsa.v1.Records/ReadKey");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("balsa.v1.Records", "ReadKey"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4798,6 +5244,19 @@ pub mod records_server {
             tonic::Response<super::ReadRecordsResponse>,
             tonic::Status,
         >> + std::marker::Send;
+        /// Appends records for one key of an indexed topic, perhaps only if the key has a certain version or is absent.
+        fn append_to_key(
+            &self,
+            request: tonic::Request<super::AppendToKeyRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::AppendToKeyResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+        /// Reads the newest record of a key of an indexed topic, or its history. It is linearizable on any node.
+        fn read_key(
+            &self,
+            request: tonic::Request<super::ReadKeyRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::ReadKeyResponse>, tonic::Status>> + std::marker::Send;
     }
     /// Plain records, for those without a codec for record batches. It is the same log: what is appended here `Log` reads, and the other way
     /// round. `Log` takes far more records a second.
@@ -4952,6 +5411,94 @@ pub mod records_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadRecordsSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.v1.Records/AppendToKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct AppendToKeySvc<T: Records>(pub Arc<T>);
+                    impl<
+                        T: Records,
+                    > tonic::server::UnaryService<super::AppendToKeyRequest>
+                    for AppendToKeySvc<T> {
+                        type Response = super::AppendToKeyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AppendToKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Records>::append_to_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AppendToKeySvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.v1.Records/ReadKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadKeySvc<T: Records>(pub Arc<T>);
+                    impl<T: Records> tonic::server::UnaryService<super::ReadKeyRequest>
+                    for ReadKeySvc<T> {
+                        type Response = super::ReadKeyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Records>::read_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadKeySvc(inner);
                         let (method, codec) = crate::shared::serve(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -150,15 +150,17 @@ mod tests {
     #[test]
     fn every_command_that_takes_a_topic_completes_its_name() {
         let takers = takers(&Cli::command(), "");
-        let of_topic = ["describe", "alter", "compact", "trim", "purge", "fence", "delete"]
+        let of_topic = ["describe", "alter", "compact", "trim", "purge", "fence", "fences", "delete"]
             .map(|verb| format!("topic; and __fish_seen_subcommand_from {verb}"));
         let of_partition =
             ["move", "transfer-leader"].map(|verb| format!("partition; and __fish_seen_subcommand_from {verb}"));
         let of_archive = ["status", "pause", "resume", "repair", "release"]
             .map(|verb| format!("archive; and __fish_seen_subcommand_from {verb}"));
         let of_consumers = ["consumers group; and __fish_seen_subcommand_from reset".to_owned()];
+        let of_key =
+            ["get", "history", "put", "delete"].map(|verb| format!("key; and __fish_seen_subcommand_from {verb}"));
         let others: [&[String]; 2] = [
-            &["append produce", "read consume", "work"].map(str::to_owned),
+            &[&["append produce", "read consume"].map(str::to_owned)[..], &of_key, &["work".to_owned()]].concat(),
             &["view", "machine; and __fish_seen_subcommand_from check", "leaders"].map(str::to_owned),
         ];
         assert_eq!(

@@ -7,7 +7,7 @@ use clap::builder::styling::Styles;
 use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("Topics and records", &["topic", "append", "read", "work", "consumers", "transaction", "view"]),
+    ("Topics and records", &["topic", "append", "read", "key", "work", "consumers", "transaction", "view"]),
     ("Keys and locks", &["kv", "lock", "elect", "locks"]),
     ("Local cluster", &["up", "down", "logs", "fault"]),
     ("Setup", &["init", "config", "start"]),

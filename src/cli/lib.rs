@@ -29,6 +29,7 @@ mod habits;
 mod help;
 mod init;
 mod inspect;
+mod key;
 mod kv;
 mod leaders;
 mod local;
@@ -103,6 +104,7 @@ enum CliCommand {
     Append(Box<append::AppendArgs>),
     #[command(visible_alias = "consume")]
     Read(read::ReadArgs),
+    Key(key::KeyArgs),
     Work(work::WorkArgs),
     #[command(visible_alias = "group")]
     Consumers(consumers::ConsumersArgs),
@@ -232,6 +234,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::View(args) => view::run(common, args).await,
         CliCommand::Schema(args) => schema::run(common, args).await,
         CliCommand::Machine(args) => machine::run(common, args).await,
+        CliCommand::Key(args) => key::run(common, args).await,
         CliCommand::Kv(args) => kv::run(common, args).await,
         CliCommand::Lock(args) => lock::lock(common, args).await,
         CliCommand::Elect(args) => lock::elect(common, args).await,

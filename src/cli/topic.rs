@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod rules;
 
 use super::archive::{tiers::TopicTiers, LocalRetention};
 use super::compaction::{self, CompactionArgs, Description};
@@ -70,6 +71,11 @@ Examples:
         /// Stop compacting; removed records do not come back
         #[arg(long, conflicts_with = "compact")]
         no_compact: bool,
+        #[command(flatten)]
+        rules: rules::RuleArgs,
+        /// Delete the key index
+        #[arg(long, conflicts_with = "index", hide_short_help = true)]
+        no_index: bool,
         /// Set a Kafka topic setting; repeatable
         #[arg(long, short, alias = "add-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
         config: Vec<Setting>,
@@ -102,6 +108,7 @@ Example:
     Trim(trim::TrimArgs),
     Purge(trim::PurgeArgs),
     Fence(fence::FenceArgs),
+    Fences(rules::FencesArgs),
     Delete(delete::DeleteArgs),
 }
 
@@ -142,6 +149,8 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             local,
             compaction,
             no_compact,
+            rules,
+            no_index,
             mut config,
             delete_config,
             dry_run,
@@ -152,12 +161,16 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             // A topic can opt in only once it is no longer compacted.
             let (afterwards, at_once): (Vec<_>, Vec<_>) = local.settings().partition(|_| no_compact);
             config.extend(at_once);
+            config.extend(no_index.then(|| (balsa_state::catalog::KEY_INDEX.into(), Some("none".into()))));
+            // An index needs the retention to be gone, and the partitions to be there.
+            let (last, first): (Vec<_>, Vec<_>) = rules.settings().partition(|_| rules.has_index());
+            config.extend(first);
             let limits = partitions.is_some() || batch_bytes_max.is_some();
             let keeps = kept.retention.or(kept.retention_bytes).is_some() || compaction.is_some();
-            if !limits && !keeps && replication.is_none() && config.is_empty() {
+            if !limits && !keeps && replication.is_none() && config.is_empty() && last.is_empty() {
                 return Err(Failure::usage(
                     "nothing to alter: give --partitions, --replication, --retention, --retention-bytes, --compact, \
-                     --no-compact, --local-retention, --batch-bytes-max, --config or --delete-config",
+                     --no-compact, --index, --local-retention, --batch-bytes-max, --config or --delete-config",
                 ));
             }
             if keeps {
@@ -198,13 +211,17 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
                 }
                 false => None,
             };
+            if !last.is_empty() {
+                client.alter_topic(&topic, &TopicChange { settings: last, ..TopicChange::default() }).await?;
+            }
+            rules.await_index(&client, &topic).await?;
             if let Some(replication) = replication {
                 let undo = "setting the previous --replication reverts it";
                 if !moves::wait(&client, undo, || standing(&client, &topic, replication)).await? {
                     return Ok(());
                 }
             }
-            let topic = match altered.filter(|_| replication.is_none()) {
+            let topic = match altered.filter(|_| replication.is_none() && !rules.has_index()) {
                 Some(topic) => topic,
                 None => client.describe_topic(&topic).await?,
             };
@@ -215,6 +232,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         Verb::Trim(args) => trim::run(&mut out, &client, &args).await?,
         Verb::Purge(args) => trim::run(&mut out, &client, &args.into()).await?,
         Verb::Fence(args) => fence::raise(&client, &args).await?,
+        Verb::Fences(args) => rules::fences(common, &client, &args).await?,
         Verb::Delete(args) => delete::run(&mut out, &client, &args).await?,
     }
     Ok(out.flush()?)

@@ -115,6 +115,10 @@ pub enum Reason {
     NotACopy,
     /// A record's timestamp is further from the present than its topic allows.
     TimestampOutOfRange,
+    /// The key does not have the version that an append expected; see [`ClientError::current_version`].
+    KeyChanged,
+    /// An open transaction has written the key.
+    KeyInTransaction,
     /// The server does not know the call: it runs an older release, or this is a node's peer port.
     Unimplemented,
 }
@@ -283,6 +287,7 @@ impl ClientError {
                 Reason::NoLeader
                     | Reason::NoQuorum
                     | Reason::Overloaded
+                    | Reason::KeyInTransaction
                     | Reason::DiskFull
                     | Reason::TimedOut
                     | Reason::ShuttingDown
@@ -510,6 +515,8 @@ fn reason_of(reason: wire::Reason) -> Reason {
         wire::Reason::Diverged => Reason::Diverged,
         wire::Reason::NotACopy => Reason::NotACopy,
         wire::Reason::TimestampOutOfRange => Reason::TimestampOutOfRange,
+        wire::Reason::KeyChanged => Reason::KeyChanged,
+        wire::Reason::KeyInTransaction => Reason::KeyInTransaction,
     }
 }
 
@@ -559,7 +566,7 @@ mod tests {
     #[test]
     fn each_reason_keeps_its_name_and_only_those_of_the_moment_are_worth_another_try() {
         use wire::Reason::*;
-        let passing = [NoLeader, NoQuorum, Overloaded, DiskFull, TimedOut, ShuttingDown];
+        let passing = [NoLeader, NoQuorum, Overloaded, DiskFull, TimedOut, ShuttingDown, KeyInTransaction];
         for reason in (0..).map_while(|number| wire::Reason::try_from(number).ok()) {
             let error = ClientError::refused("no", &wire::ErrorDetail { reason: reason as i32, ..Default::default() });
             assert_eq!(format!("{:?}", error.reason().unwrap()), format!("{reason:?}"));

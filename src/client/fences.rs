@@ -2,10 +2,31 @@
 
 use super::{log_client, Client, ClientError, Outcome, Repeat};
 use balsa_common::backoff::Backoff;
-use balsa_common::wire::{Fence, RaiseFenceRequest};
+use balsa_common::wire::{Fence, ListFencesRequest, RaiseFenceRequest, RemoveFenceRequest};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 impl Client {
+    /// The fences of a topic, each with the highest token that one of its partitions has seen.
+    ///
+    /// # Errors
+    /// Whatever the server refuses.
+    pub async fn fences(&self, topic: &str) -> Result<BTreeMap<String, u64>, ClientError> {
+        let call = |channel, request| async move { log_client(channel).list_fences(request).await };
+        let listed = self.call(None, Repeat::Harmless, ListFencesRequest { topic: topic.into() }, call).await?;
+        Ok(listed.fences.into_iter().map(|fence| (fence.name, fence.token)).collect())
+    }
+
+    /// Removes a fence from all partitions, which then accept any token again. Returns whether this call found it.
+    ///
+    /// # Errors
+    /// Whatever the server refuses. After a timeout, call it again.
+    pub async fn remove_fence(&self, topic: &str, name: &str) -> Result<bool, ClientError> {
+        let request = RemoveFenceRequest { topic: topic.into(), name: name.into() };
+        let call = |channel, request| async move { log_client(channel).remove_fence(request).await };
+        Ok(self.call(None, Repeat::Harmful, request, call).await?.removed)
+    }
+
     /// Raises a fence of a partition: appends under lower tokens are refused from here on.
     ///
     /// It returns once the transactions that were open there have ended. A reader then sees all that earlier holders will ever

@@ -19,6 +19,7 @@ mod access;
 mod archives;
 mod backlogs;
 mod bookmark;
+mod by_key;
 mod catalog;
 mod channel;
 mod compaction;
@@ -43,7 +44,6 @@ pub mod machine;
 mod maintenance;
 mod mirrors;
 mod nodes;
-mod partitioner;
 mod producer;
 mod queues;
 mod quotas;
@@ -66,7 +66,9 @@ mod verify;
 #[cfg(all(feature = "views", not(madsim)))]
 pub mod views;
 
+pub use balsa_batch::{partition_of_key, Partitioner};
 pub use bookmark::{Bookmark, BookmarkError};
+pub use by_key::{IndexStatus, KeyConditions, KeyHistory, KeyReceipt, KeyRecord};
 pub use catalog::{CatalogChange, CatalogWatch};
 pub use compaction::{CompactionPass, CompactionSettings, CompactionStatus};
 pub use consumers::{ConsumerGroup, GroupMember, GroupPosition, QueueStatus};
@@ -80,7 +82,6 @@ pub use keys::{
 #[doc(hidden)]
 pub use nodes::{JoinAnswer, JoinRequest};
 pub use nodes::{Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
-pub use partitioner::partition_of_key;
 pub use producer::{Deliveries, Delivery, Outgoing, Producer, ProducerOptions, SessionChoice};
 #[doc(hidden)]
 pub use queues::Polled;
@@ -165,6 +166,7 @@ struct Shared {
     options: ClientOptions,
     jitter: Jitter,
     idle_ids: transaction::IdleIds,
+    idle_sessions: by_key::IdleSessions,
 }
 
 /// Whether repeating a request that may have been done is harmless.
@@ -212,7 +214,15 @@ impl Client {
 
     fn over(connections: Connections, options: ClientOptions) -> Client {
         let jitter = Jitter::new(options.seed);
-        Client { shared: Arc::new(Shared { connections, options, jitter, idle_ids: Default::default() }) }
+        Client {
+            shared: Arc::new(Shared {
+                connections,
+                options,
+                jitter,
+                idle_ids: Default::default(),
+                idle_sessions: Default::default(),
+            }),
+        }
     }
 
     /// What this client was told to do.
@@ -635,6 +645,11 @@ impl Receipt {
 }
 
 /// The client of the service that holds records, with room for its batches.
+/// Two clients may have the same seed, but must never share a session.
+fn unseeded_id() -> u128 {
+    rand::random()
+}
+
 fn log_client(channel: Channel) -> LogClient<Channel> {
     LogClient::new(channel)
         .max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX)

@@ -190,6 +190,9 @@ impl Topics for Fake {
     ) -> Reply<wire::CompactPartitionResponse> {
         Err(Status::unimplemented("not here"))
     }
+    async fn describe_index(&self, _: Request<wire::DescribeIndexRequest>) -> Reply<wire::IndexStatus> {
+        Err(Status::unimplemented("not here"))
+    }
     async fn describe_compaction(&self, _: Request<wire::DescribeCompactionRequest>) -> Reply<wire::CompactionStatus> {
         Err(Status::unimplemented("not here"))
     }
@@ -328,6 +331,12 @@ impl Log for Fake {
         Err(Status::unimplemented("not asked for in these tests"))
     }
 
+    async fn list_fences(&self, _: Request<wire::ListFencesRequest>) -> Reply<wire::ListFencesResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+    async fn remove_fence(&self, _: Request<wire::RemoveFenceRequest>) -> Reply<wire::RemoveFenceResponse> {
+        Err(Status::unimplemented("not here"))
+    }
     async fn raise_fence(&self, _: Request<wire::RaiseFenceRequest>) -> Reply<wire::Receipt> {
         Err(Status::unimplemented("not here"))
     }

@@ -30,6 +30,8 @@ pub struct Topic {
     /// The settings that are set, under Kafka's names. `None` in lists and catalog changes, and without the permission
     /// `describe-configs`.
     pub settings: Option<BTreeMap<String, String>>,
+    /// If its keys are indexed, the partitioner that producers must use.
+    pub index: Option<crate::Partitioner>,
 }
 
 impl Topic {
@@ -43,8 +45,8 @@ impl Topic {
         created: TimestampMs,
         replication: u32,
     ) -> Topic {
-        let (retention, compaction, settings) = Default::default();
-        Topic { name, id, partitions, batch_bytes_max, created, replication, retention, compaction, settings }
+        let (retention, compaction, settings, index) = Default::default();
+        Topic { name, id, partitions, batch_bytes_max, created, replication, retention, compaction, settings, index }
     }
 
     /// Whether a record is removed once a newer one has the same key.
@@ -296,6 +298,7 @@ impl From<wire::Topic> for Topic {
             retention: topic.retention.unwrap_or_default().into(),
             compaction: topic.compaction.unwrap_or_default().into(),
             settings: visible_settings(topic.settings),
+            index: topic.index_partitioner.parse().ok(),
         }
     }
 }

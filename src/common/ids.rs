@@ -219,3 +219,36 @@ impl fmt::Debug for Digest {
 fn write_hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
 }
+
+/// Identifies one record of a key. It survives compaction. After a restore, a new record may reuse the offset, but not the time.
+///
+/// Programs treat its text as opaque.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct KeyVersion {
+    #[doc(hidden)]
+    pub offset: Offset,
+    /// The record's append time.
+    #[doc(hidden)]
+    pub time: TimestampMs,
+}
+
+impl std::fmt::Display for KeyVersion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "v{:x}-{:x}", self.offset.0, self.time.0)
+    }
+}
+
+impl std::str::FromStr for KeyVersion {
+    type Err = String;
+
+    /// It takes an entity tag too, which has quotes. A proxy that compresses may have marked that as weak.
+    fn from_str(text: &str) -> Result<KeyVersion, String> {
+        let parsed = || {
+            let bare = text.trim().trim_start_matches("W/").trim_matches('"');
+            let (offset, time) = bare.strip_prefix('v')?.split_once('-')?;
+            let number = |digits| u64::from_str_radix(digits, 16).ok();
+            Some(KeyVersion { offset: Offset(number(offset)?), time: TimestampMs(number(time)?) })
+        };
+        parsed().ok_or_else(|| format!("{text:.60} is no version; use the one that came with the key's record"))
+    }
+}

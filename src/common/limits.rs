@@ -106,9 +106,18 @@ pub const HTTP1_REQUEST_BYTES_MAX: usize = 64 << 10;
 pub const HTTP_STREAMS_MAX: usize = 256;
 /// Records that one HTTP request appends.
 pub const HTTP_RECORDS_MAX: usize = 10_000;
-/// A partition remembers its newest idempotency keys, up to this number and for this long in log time.
+/// A partition remembers the keys of requeued dead letters, and idempotency keys from below feature level 7, up to this number.
 pub const IDEMPOTENCY_KEYS_MAX: usize = bound(20_000, 16);
+/// A topic's default and longest retry period, in log time, and its shortest.
 pub const IDEMPOTENCY_KEY_KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
+pub const RETRY_PERIOD_MS_MIN: u64 = 1_000;
+/// Outcomes of requests in one page, the pages of a partition, and the outcomes that its state has besides.
+pub const OUTCOME_PAGE_LEN: usize = bound(4_096, 4);
+pub const OUTCOME_PAGES_MAX: usize = bound(1_024, 512);
+pub const OUTCOMES_IN_STATE_MAX: usize = 4 * OUTCOME_PAGE_LEN;
+/// An indexed partition's state has the key hashes of so many newest records, and watches so many other keys.
+pub const WRITTEN_KEYS_MAX: usize = bound(4_096, 4);
+pub const WATCHED_KEYS_MAX: usize = bound(1_024, 4);
 /// Token buckets of one node, for each kind of client quota.
 pub const QUOTA_BUCKETS_MAX: usize = 10_000;
 /// Partitions in a stream of events: the id of an event names an offset of each, and comes back in a header.

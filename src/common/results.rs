@@ -4,7 +4,7 @@
 //! takes [`CommandResult::ENCODED_LEN`] bytes on disk and on the wire: a code, then three numbers whose meaning depends
 //! on the code.
 
-use crate::ids::Offset;
+use crate::ids::{KeyVersion, Offset, TimestampMs};
 use bytes::{Buf, BufMut};
 use std::fmt;
 
@@ -94,6 +94,46 @@ pub enum Rejection {
     Keys(KeysRejection),
     Transaction(TransactionRejection),
     Mirror(MirrorRejection),
+    /// The key does not have the version that the append expected. `None` if it is absent.
+    KeyChanged {
+        current: Option<KeyVersion>,
+    },
+    /// A record's key belongs to this other partition of an indexed topic, by the partitioner with this code.
+    KeyMisplaced {
+        partition: u64,
+        partitioner: u64,
+    },
+    Rule(RuleRejection),
+}
+
+/// Why a topic's rules or an append's conditions refuse a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[allow(missing_docs)] // the texts say it all
+#[repr(u8)]
+pub enum RuleRejection {
+    #[error("the topic requires a fence that this append lacks; `balsa topic describe` shows its name")]
+    FenceRequired = 1,
+    #[error(
+        "the topic is indexed, and a trim would make its keys absent; `balsa topic alter --forget-keys` allows that"
+    )]
+    KeepsKeys = 2,
+    #[error("the partition changed while the request was prepared; try again")]
+    Outdated = 3,
+    #[error("an earlier attempt of this request was refused for its conditions; nothing was appended")]
+    RefusedEarlier = 4,
+    #[error("an open transaction has written the key; try again once it has ended")]
+    KeyInTransaction = 5,
+}
+
+impl RuleRejection {
+    const ALL: [Self; 5] =
+        [Self::FenceRequired, Self::KeepsKeys, Self::Outdated, Self::RefusedEarlier, Self::KeyInTransaction];
+}
+
+impl From<RuleRejection> for Rejection {
+    fn from(rejection: RuleRejection) -> Rejection {
+        Rejection::Rule(rejection)
+    }
 }
 
 /// Why a partition refuses a mirror, or everybody else.
@@ -235,6 +275,14 @@ impl fmt::Display for Rejection {
             Rejection::Keys(rejection) => rejection.fmt(f),
             Rejection::Transaction(rejection) => rejection.fmt(f),
             Rejection::Mirror(rejection) => rejection.fmt(f),
+            Rejection::KeyChanged { current: Some(version) } => {
+                write!(f, "the key has version {version}; nothing was appended")
+            }
+            Rejection::KeyChanged { current: None } => write!(f, "the key is absent; nothing was appended"),
+            Rejection::KeyMisplaced { partition, .. } => {
+                write!(f, "the topic is indexed, and a record's key belongs to partition {partition}")
+            }
+            Rejection::Rule(rejection) => rejection.fmt(f),
         }
     }
 }
@@ -267,6 +315,10 @@ impl CommandResult {
                 R::Keys(rejection) => (28, 0, rejection as u64, 0),
                 R::Transaction(rejection) => (29, 0, rejection as u64, 0),
                 R::Mirror(rejection) => (30, 0, rejection as u64, 0),
+                R::KeyChanged { current: None } => (31, 0, 0, 0),
+                R::KeyChanged { current: Some(version) } => (31, 1, version.offset.0, version.time.0),
+                R::KeyMisplaced { partition, partitioner } => (32, 0, partition, partitioner),
+                R::Rule(rejection) => (33, 0, rejection as u64, 0),
             },
         };
         into.put_u8(code);
@@ -305,6 +357,11 @@ impl CommandResult {
             28 => R::Keys(KeysRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
             29 => R::Transaction(TransactionRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
             30 => R::Mirror(MirrorRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
+            31 => {
+                R::KeyChanged { current: (count > 0).then_some(KeyVersion { offset: Offset(a), time: TimestampMs(b) }) }
+            }
+            32 => R::KeyMisplaced { partition: a, partitioner: b },
+            33 => R::Rule(RuleRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
             _ => return None,
         };
         Some(CommandResult::Rejected(rejection))
@@ -331,11 +388,15 @@ mod tests {
             R::Exists,
             R::NotFound,
             R::Conflict { wanted: 1, actual: 2 },
+            R::KeyChanged { current: None },
+            R::KeyChanged { current: Some(KeyVersion { offset: Offset(0), time: TimestampMs(2) }) },
+            R::KeyMisplaced { partition: 1, partitioner: 2 },
         ];
         let rejections = rejections
             .into_iter()
             .chain(KeysRejection::ALL.map(R::Keys))
             .chain(TransactionRejection::ALL.map(R::Transaction))
+            .chain(RuleRejection::ALL.map(R::Rule))
             .chain(MirrorRejection::ALL.map(R::Mirror));
         let accepted = [
             CommandResult::Appended { offset: Offset(u64::MAX), count: u32::MAX },

@@ -204,7 +204,7 @@ impl Sender<'_> {
             return Ok(Outcome::Appended);
         }
         service.quotas().await_quota(QuotaKind::Produce, bytes).await;
-        let receipt = service.appends().append_prepared(batch, Some(key), Default::default()).await?.receipt;
+        let receipt = service.appends().append_letter(batch, key).await?.receipt;
         Ok(if receipt.repeated && !is_ours { Outcome::Repeated } else { Outcome::Appended })
     }
 

@@ -43,6 +43,7 @@ pub(super) fn topic(topic: Topic) -> wire::Topic {
         retention: Some(topic.retention.into()),
         compaction: Some(topic.compaction.into()),
         settings: None,
+        index_partitioner: topic.index.map(|partitioner| partitioner.to_string()).unwrap_or_default(),
     }
 }
 

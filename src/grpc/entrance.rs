@@ -3,12 +3,12 @@
 use super::GrpcService;
 use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
-use balsa_common::wire::internal::maintenance_server::MaintenanceServer;
 #[cfg(not(madsim))]
 use balsa_common::wire::internal::{
     clients_server::ClientsServer, dead_letters_server::DeadLettersServer, schemas_server::SchemasServer,
     tokens_server::TokensServer,
 };
+use balsa_common::wire::internal::{indexes_server::IndexesServer, maintenance_server::MaintenanceServer};
 use balsa_common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
     internal::archives_server::ArchivesServer, internal::mirrors_server::MirrorsServer, log_server::LogServer,
@@ -67,6 +67,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(QuotasServer))
         .add_service(guarded!(MirrorsServer))
         .add_service(guarded!(ArchivesServer))
+        .add_service(guarded!(IndexesServer))
         .add_service(guarded!(MaintenanceServer))
         .add_service(guarded!(AccessServer));
     #[cfg(not(madsim))]

@@ -14,6 +14,7 @@ mod consumers;
 mod dead_letters;
 mod encode;
 mod entrance;
+mod keys;
 mod log;
 mod maintenance;
 mod mirrors;

@@ -168,6 +168,19 @@ impl wire::log_server::Log for GrpcService {
         Ok(Response::new(wire::TrimResponse { start: start.0 }))
     }
 
+    async fn list_fences(&self, request: Request<wire::ListFencesRequest>) -> Reply<wire::ListFencesResponse> {
+        let fences = self.service.appends().list_fences(&request.get_ref().topic).await?;
+        let fences = fences.into_iter().map(|(name, token)| wire::Fence { name: name.to_string(), token });
+        Ok(Response::new(wire::ListFencesResponse { fences: fences.collect() }))
+    }
+
+    async fn remove_fence(&self, request: Request<wire::RemoveFenceRequest>) -> Reply<wire::RemoveFenceResponse> {
+        let wire::RemoveFenceRequest { topic, name } = request.into_inner();
+        Ok(Response::new(wire::RemoveFenceResponse {
+            removed: self.service.appends().remove_fence(&topic, &name).await?,
+        }))
+    }
+
     async fn raise_fence(&self, request: Request<wire::RaiseFenceRequest>) -> Reply<wire::Receipt> {
         let wire::RaiseFenceRequest { topic, partition, fence } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;

@@ -40,7 +40,7 @@ impl wire::mirrors_server::Mirrors for GrpcService {
 
     async fn copy(&self, request: Request<wire::CopyRequest>) -> Reply<wire::CopyState> {
         let (is_forwarded, asked) = (is_passed_on(&request), request.into_inner());
-        if !matches!(asked.change, None | Some(Change::ReadGuards(_) | Change::SetMoved(_))) {
+        if !matches!(asked.change, None | Some(Change::ReadGuards(_) | Change::ReadPage(_) | Change::SetMoved(_))) {
             self.service.mirrors().permit(&asked.topic)?;
         }
         let target = self.service.mirrors().target(&asked.topic, topic_id(&asked.topic_id)?, asked.partition).await?;
@@ -120,6 +120,11 @@ impl GrpcService {
             Some(Change::ReadGuards(_)) => {
                 let (guards, inherits_fences) = mirrors.read_guards(target).await?;
                 return Ok(wire::CopyState { inherits_fences, ..with_guards(guards.encode()) });
+            }
+            Some(Change::ReadPage(from)) => {
+                let page = mirrors.read_page(target, from).await?;
+                let next_page = page.as_ref().map(|(number, _)| number + 1);
+                return Ok(wire::CopyState { next_page, ..with_guards(page.unwrap_or_default().1.encode()) });
             }
             Some(Change::StoreGuards(guards)) => {
                 return mirrors.store_guards(target, &guards).await.map(|()| with_guards(Default::default()));

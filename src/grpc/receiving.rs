@@ -27,9 +27,11 @@ use tonic::Status;
 
 const APPEND_STREAM: &str = "/balsa.v1.Log/AppendStream";
 const APPEND_RECORDS: &str = "/balsa.v1.Records/AppendRecords";
-pub(super) const PATHS: [&str; 5] = [
+const APPEND_TO_KEY: &str = "/balsa.v1.Records/AppendToKey";
+pub(super) const PATHS: [&str; 6] = [
     APPEND_STREAM,
     APPEND_RECORDS,
+    APPEND_TO_KEY,
     "/balsa.v1.Log/Append",
     "/balsa.v1.Transactions/AddBatch",
     "/balsa.internal.Mirrors/Copy",
@@ -52,7 +54,7 @@ pub(super) async fn call(service: Service, mut handler: impl Handler, mut reques
         head.extensions.insert(Diverted(Arc::new(Mutex::new(Some(incoming)))));
         return handler.call(Request::from_parts(head, Body::empty())).await;
     }
-    let (framed, _room) = match incoming.only(head.uri.path() == APPEND_RECORDS).await {
+    let (framed, _room) = match incoming.only([APPEND_RECORDS, APPEND_TO_KEY].contains(&head.uri.path())).await {
         Ok(Received { framed, room }) => (framed, room),
         Err(status) => return transport::refused(status),
     };

@@ -36,6 +36,14 @@ impl wire::records_server::Records for GrpcService {
         Ok(Response::new(encode::receipt(topic, appended)))
     }
 
+    async fn append_to_key(&self, request: Request<wire::AppendToKeyRequest>) -> Reply<wire::AppendToKeyResponse> {
+        Ok(Response::new(self.append_by_key(request.into_inner()).await?))
+    }
+
+    async fn read_key(&self, request: Request<wire::ReadKeyRequest>) -> Reply<wire::ReadKeyResponse> {
+        Ok(Response::new(self.read_by_key(request.into_inner()).await?))
+    }
+
     async fn read_records(&self, request: Request<wire::ReadRecordsRequest>) -> Reply<wire::ReadRecordsResponse> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
@@ -122,7 +130,7 @@ fn taken_apart(found: ReadAnswer, count_max: u32, bytes_max: u32) -> wire::ReadR
     wire::ReadRecordsResponse { records, next_offset, tail, leader, bookmark }
 }
 
-/// Holds an encoded `AppendRecordsRequest` against the bound on records and headers, before memory is taken for them.
+/// Holds an encoded `AppendRecordsRequest` or `AppendToKeyRequest` against the bound on records and headers, before memory is taken for them.
 ///
 /// # Errors
 /// `TOO_LARGE` if there are too many; or if the bytes are no message.

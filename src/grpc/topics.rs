@@ -126,6 +126,10 @@ impl wire::topics_server::Topics for GrpcService {
         Ok(Response::new(wire::CompactPartitionResponse { request: index.0 }))
     }
 
+    async fn describe_index(&self, request: Request<wire::DescribeIndexRequest>) -> Reply<wire::IndexStatus> {
+        Ok(Response::new(self.index_of(&request.get_ref().topic).await?))
+    }
+
     async fn describe_compaction(
         &self,
         request: Request<wire::DescribeCompactionRequest>,

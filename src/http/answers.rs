@@ -1,14 +1,14 @@
 //! HTTP routes, health checks and `/metrics`. An HTTP/1 connection closes after one response, so it needs no idle
 //! timeout. Only appends, the schema registry and etcd's gateway keep theirs open.
 
-use super::{append, console, files, origins, overview, records, schemas, sign_on, table, Http, Shared};
+use super::{append, console, fences, files, keys, origins, overview, records, schemas, sign_on, table, Http, Shared};
 use axum::extract::{Path, Request, State};
 use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, VARY};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, Version};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use axum::{Extension, Router};
 use balsa_common::access::Kind;
 use balsa_server::service::table::{judged, open};
@@ -66,7 +66,11 @@ impl Http {
             )
             .fallback(nothing_here)
             .layer(middleware::from_fn(last_on_its_connection))
-            .route("/topics/{topic}/records", post(append::answer));
+            .route("/topics/{topic}/records", post(append::answer))
+            .route("/topics/{topic}", get(keys::describe))
+            .route("/topics/{topic}/keys/{*key}", get(keys::get).put(append::key::answer).delete(append::key::answer))
+            .route("/topics/{topic}/fences", get(fences::list))
+            .route("/topics/{topic}/fences/{*name}", put(fences::raise).delete(fences::remove));
         let router = router.merge(schemas::router()).with_state(self.0.clone()).merge(others);
         let router = router.layer(middleware::from_fn(super::challenge::add));
         Routes::from(router.layer(middleware::from_fn_with_state(self.0.clone(), origins::guard)))

@@ -1,5 +1,5 @@
 //! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), appends
-//! (`append`), the web page (`files`, `overview`, `console`, `sign_on`), and the schema registry (`schemas`). `origins` rejects
+//! (`append`), `keys` and `fences`, the web page (`files`, `overview`, `console`, `sign_on`), and the schema registry (`schemas`). `origins` rejects
 //! cross-origin requests.
 //!
 //! This crate only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
@@ -15,7 +15,11 @@ mod challenge;
 #[cfg(not(madsim))]
 mod console;
 #[cfg(not(madsim))]
+mod fences;
+#[cfg(not(madsim))]
 mod files;
+#[cfg(not(madsim))]
+mod keys;
 #[cfg(not(madsim))]
 mod origins;
 #[cfg(not(madsim))]

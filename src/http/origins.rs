@@ -45,8 +45,13 @@ pub(super) async fn guard(State(shared): State<Arc<Shared>>, request: Request, n
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         // Without it a browser presents no certificate.
         headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
-        headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, OPTIONS"));
-        let allowed = HeaderValue::from_static("accept, content-type, authorization, last-event-id, idempotency-key");
+        headers
+            .insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, PUT, DELETE, OPTIONS"));
+        headers.insert(
+            header::ACCESS_CONTROL_EXPOSE_HEADERS,
+            HeaderValue::from_static("etag, balsa-partition, balsa-offset"),
+        );
+        let allowed = HeaderValue::from_static("accept, content-type, authorization, last-event-id, idempotency-key, balsa-session, balsa-sequence, if-match, if-none-match");
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     }
     response

@@ -165,7 +165,7 @@ async fn answers_have_the_headers_that_browsers_go_by() {
         ("GET /", "vary", "accept"),
         ("OPTIONS /token", "access-control-allow-origin", PAGE),
         ("OPTIONS /token", "access-control-allow-credentials", "true"),
-        ("OPTIONS /token", "access-control-allow-methods", "POST, GET, OPTIONS"),
+        ("OPTIONS /token", "access-control-allow-methods", "POST, GET, PUT, DELETE, OPTIONS"),
         (
             "OPTIONS /token",
             "access-control-allow-headers",

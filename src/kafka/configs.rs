@@ -11,8 +11,8 @@ use balsa_common::access::Operation;
 use balsa_common::limits::BATCH_BYTES_DEFAULT;
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
-    check_in_sync_min, inherited_retention_ms, list_items, why_ignored, ConfigureTopic, KeptSettings, KeptType,
-    SettingType, TopicSettingType, TopicSettings, GROUP_SETTINGS, IN_SYNC_MIN, TOPIC_SETTINGS,
+    check_in_sync_min, inherited_retention_ms, list_items, listed_settings, why_ignored, ConfigureTopic, KeptSettings,
+    KeptType, SettingType, TopicSettingType, TopicSettings, GROUP_SETTINGS, IN_SYNC_MIN,
 };
 
 const OF_TOPIC: i8 = 2;
@@ -90,7 +90,7 @@ pub(super) fn topic_configs(
     kept: &KeptSettings,
 ) -> Vec<DescribedConfig> {
     let defaults = TopicSettings { retention_ms: inherited_retention_ms(kept), ..TopicSettings::default() };
-    let configs = TOPIC_SETTINGS.map(|(name, kind)| {
+    let configs = listed_settings(kept).map(|(name, kind)| {
         let (value, is_set) = kind.value(name, settings, batch_bytes_max, kept);
         let (default, is_of_cluster) = kind.value(name, defaults, BATCH_BYTES_DEFAULT as u32, &KeptSettings::new());
         let source = if is_of_cluster { CLUSTER_DEFAULT } else { DEFAULT };
@@ -102,7 +102,7 @@ pub(super) fn topic_configs(
             ..set(name, value, type_code(kind), is_set)
         }
     });
-    configs.into()
+    configs.collect()
 }
 
 impl Handlers {

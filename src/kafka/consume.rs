@@ -357,7 +357,9 @@ impl Handlers {
             Ok(Some(start)) => DeletedRecords { partition_index, low_watermark: start.0 as i64, error_code: NONE },
             Err(error) => {
                 let error_code = match &error.cause {
-                    Cause::Rejected { rejection: Rejection::Mirror(_), .. } => errors::POLICY_VIOLATION,
+                    Cause::Rejected { rejection: Rejection::Mirror(_) | Rejection::Rule(_), .. } => {
+                        errors::POLICY_VIOLATION
+                    }
                     Cause::Rejected { .. } => errors::OFFSET_OUT_OF_RANGE,
                     Cause::Invalid(_) => UNKNOWN_TOPIC_OR_PARTITION,
                     _ => code_of(&error),

@@ -5,7 +5,7 @@
 
 use balsa_batch::{BatchError, PackedError};
 use balsa_common::access::Kind;
-use balsa_common::results::{Rejection, TransactionRejection};
+use balsa_common::results::{Rejection, RuleRejection, TransactionRejection};
 use balsa_group::driver::CommandError;
 use balsa_server::service::consumers::GroupError;
 use balsa_server::service::transactions::TransactionError;
@@ -169,7 +169,10 @@ pub fn code_of(error: &ServiceError) -> i16 {
         Cause::Trimmed { .. } | Cause::PastTail { .. } | Cause::OtherHistory { .. } | Cause::Compacted { .. } => {
             OFFSET_OUT_OF_RANGE
         }
-        Cause::NoLeader { .. } | Cause::ShuttingDown => NOT_LEADER_OR_FOLLOWER,
+        Cause::NoLeader { .. }
+        | Cause::NotIndexedYet { .. }
+        | Cause::ReplicaUnavailable { .. }
+        | Cause::ShuttingDown => NOT_LEADER_OR_FOLLOWER,
         Cause::NoQuorum { .. } | Cause::Overloaded(_) => NOT_ENOUGH_REPLICAS,
         Cause::Unknown { .. } => REQUEST_TIMED_OUT,
         Cause::Command { source, .. } => match source {
@@ -230,6 +233,9 @@ fn code_of_rejection(rejection: &Rejection) -> i16 {
         Rejection::LimitReached { .. } => NOT_ENOUGH_REPLICAS,
         // After an error about its epoch, a producer would raise that, and send the batch again.
         Rejection::Mirror(_) | Rejection::Fenced { .. } => POLICY_VIOLATION,
+        Rejection::KeyMisplaced { .. } => INVALID_RECORD,
+        Rejection::Rule(RuleRejection::Outdated) => NOT_ENOUGH_REPLICAS,
+        Rejection::Rule(_) | Rejection::KeyChanged { .. } => POLICY_VIOLATION,
         Rejection::Conflict { .. } => INVALID_REQUEST,
         Rejection::Transaction(rejection) => match rejection {
             TransactionRejection::Fenced => PRODUCER_FENCED,

@@ -51,6 +51,8 @@ pub(crate) struct Copy {
     pub guarded_end: Cell<Option<u64>>,
     /// The guards that the copy is known to have.
     pub guards: RefCell<Guards>,
+    /// The source's first page of outcomes that is not copied yet.
+    pub next_page: Cell<u64>,
     /// As last seen.
     pub source_start: Cell<u64>,
     /// The offset of an open transaction that the copy has reached, and since when.
@@ -77,6 +79,7 @@ impl Copy {
             has_reported: false.into(),
             guarded_end: Cell::default(),
             guards: RefCell::default(),
+            next_page: 0.into(),
             source_start: 0.into(),
             transaction: None.into(),
             written: (0, Instant::now()).into(),

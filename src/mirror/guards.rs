@@ -49,8 +49,8 @@ fn decode(guards: &Bytes) -> Result<Guards> {
 /// # Errors
 /// If the cluster is below feature level 7, or as for an append.
 pub async fn store(target: &Client, topic: &TargetTopic, number: u32, guards: &Guards) -> Result<()> {
-    if !guards.is_empty() {
-        change(target, topic, number, Change::StoreGuards(guards.encode())).await?;
+    for part in guards.parts() {
+        change(target, topic, number, Change::StoreGuards(part.encode())).await?;
     }
     Ok(())
 }
@@ -126,7 +126,8 @@ impl Mirror {
                 guards.inherit_fences(&first);
             }
             let refusal = self.admit_fences(&mut guards).await?;
-            self.store_changes(copy, partition, guards, is_final).await.map(|()| refusal)
+            self.store_changes(copy, partition, guards, is_final).await?;
+            self.copy_pages(source, &original, copy, partition).await.map(|()| refusal)
         });
         let refusals: Vec<_> = stream::iter(each).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
         let text = |why| format!("the fences of {} are not copied: {why}", copy.name);
@@ -150,6 +151,30 @@ impl Mirror {
         store(&self.target, topic, partition.number as u32, &changes).await?;
         copy.guards.replace(guards);
         Ok(())
+    }
+
+    /// Copies the older outcomes of requests, each page once. One waits until its records are copied.
+    async fn copy_pages(
+        &self,
+        source: &Client,
+        original: &TargetTopic,
+        topic: &TargetTopic,
+        partition: &SourcePartition,
+    ) -> Result<()> {
+        let active = self.active.borrow().get(&partition.key()).cloned().filter(|copy| copy.topic.id == topic.id);
+        let (number, mut from) = (partition.number as u32, active.as_ref().map_or(0, |copy| copy.next_page.get()));
+        loop {
+            let page = change(source, original, number, Change::ReadPage(from)).await?;
+            let Some(next) = page.next_page else { return Ok(()) };
+            let guards = decode(&page.guards.unwrap_or_default())?;
+            let needed = guards.offsets().last().map_or(0, |offset| offset.0);
+            if active.as_ref().is_some_and(|copy| copy.state().end < needed) {
+                return Ok(());
+            }
+            store(&self.target, topic, number, &guards).await?;
+            active.iter().for_each(|copy| copy.next_page.set(next));
+            from = next;
+        }
     }
 
     /// Takes the fences out if the target's locks cannot start above them, and returns why.

@@ -261,6 +261,7 @@ fn code_of_reason(reason: Reason) -> u8 {
         Reason::UnknownTopic | Reason::UnknownPartition | Reason::OffsetTrimmed | Reason::OffsetPastTail => NOT_FOUND,
         Reason::TopicExists
         | Reason::WrongExpectedOffset
+        | Reason::KeyChanged
         | Reason::Fenced
         | Reason::SessionUnknown
         | Reason::SessionEpochOld
@@ -269,6 +270,7 @@ fn code_of_reason(reason: Reason) -> u8 {
         Reason::NoLeader
         | Reason::NoQuorum
         | Reason::Overloaded
+        | Reason::KeyInTransaction
         | Reason::DiskFull
         | Reason::TimedOut
         | Reason::ShuttingDown => UNAVAILABLE,

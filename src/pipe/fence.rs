@@ -14,10 +14,10 @@ pub const NAME_ENV: &str = "BALSA_LOCK_NAME";
 const PARTITIONS_AT_ONCE: usize = 64;
 
 /// A fence's name with a token.
-pub(super) type Fence = (String, u64);
+pub type Fence = (String, u64);
 
 /// Reads `NAME=TOKEN`, or inside of `balsa lock` that lock's name alone. Under another name, its token would fence nobody.
-pub(super) fn parse(text: &str) -> Result<Fence, String> {
+pub fn parse(text: &str) -> Result<Fence, String> {
     let number =
         |token: &str| token.parse().map_err(|_| format!("invalid fencing token {token:?}: expected an integer"));
     let (name, token) = match text.rsplit_once('=') {

@@ -85,7 +85,7 @@ impl Router {
     }
 
     /// The inner error is the outcome of reading a page.
-    async fn aborts_among(
+    pub(crate) async fn aborts_among(
         &self,
         group: GroupId,
         view: &PartitionView,

@@ -1,4 +1,4 @@
-//! A node's files: the journal that all groups share, each group's committed log in segments, and tools that read both
+//! A node's files: the journal that all groups share, each group's committed log in segments, key indexes, and tools that read both
 //! offline. All file access goes through `Disk`. This crate does not interpret commands, and opens no socket.
 
 pub mod disk;
@@ -6,6 +6,7 @@ pub mod disk;
 #[cfg(not(madsim))]
 pub mod inspect;
 pub mod journal;
+pub mod key_index;
 pub mod segments;
 pub mod store;
 #[cfg(test)]

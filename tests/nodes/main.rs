@@ -8,6 +8,7 @@ mod append;
 mod archive;
 mod bad_input;
 mod bench;
+mod by_key;
 mod chaos;
 mod cli;
 mod compaction;

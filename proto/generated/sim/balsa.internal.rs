@@ -348,7 +348,7 @@ pub struct CopyRequest {
     pub topic_id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
     pub change: ::core::option::Option<copy_request::Change>,
 }
 /// Nested message and enum types in `CopyRequest`.
@@ -406,6 +406,9 @@ pub mod copy_request {
         /// Makes the partition's whole topic refuse appends, or accept them again.
         #[prost(bool, tag = "10")]
         SetMoved(bool),
+        /// Asks for the first page of outcomes with this number or a higher one, as guards.
+        #[prost(uint64, tag = "11")]
+        ReadPage(u64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -462,6 +465,9 @@ pub struct CopyState {
     /// With `read_guards`: the partition was added later.
     #[prost(bool, tag = "15")]
     pub inherits_fences: bool,
+    /// With `read_page`: the number to ask for next, unless there was no page.
+    #[prost(uint64, optional, tag = "16")]
+    pub next_page: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `CopyState`.
 pub mod copy_state {
@@ -756,6 +762,86 @@ pub struct CheckNodeResponse {
     /// Empty if it is safe to stop.
     #[prost(string, repeated, tag = "3")]
     pub objections: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexedPartition {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub group: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindKeyRequest {
+    #[prost(message, optional, tag = "1")]
+    pub partition: ::core::option::Option<IndexedPartition>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint64, optional, tag = "3")]
+    pub history_from: ::core::option::Option<u64>,
+    #[prost(bool, tag = "4")]
+    pub is_stale: bool,
+    #[prost(bool, tag = "5")]
+    pub omits_record: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindKeyResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<FoundRecord>,
+    #[prost(string, optional, tag = "2")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub is_in_transaction: bool,
+    #[prost(uint64, tag = "4")]
+    pub next: u64,
+    #[prost(uint64, tag = "5")]
+    pub stable: u64,
+    #[prost(uint64, tag = "6")]
+    pub tail: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundRecord {
+    /// It has only this record.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub batch: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub hash: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindSavedRequest {
+    #[prost(message, optional, tag = "1")]
+    pub partition: ::core::option::Option<IndexedPartition>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub is_stale: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindSavedResponse {
+    /// As in the command of a request.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub saved: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexProgressRequest {
+    #[prost(message, optional, tag = "1")]
+    pub partition: ::core::option::Option<IndexedPartition>,
+    #[prost(string, tag = "2")]
+    pub index_name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexProgressResponse {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(uint64, tag = "2")]
+    pub indexed: u64,
+    #[prost(uint64, tag = "3")]
+    pub tail: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub misplaced: ::core::option::Option<u64>,
 }
 /// Generated client implementations.
 pub mod schemas_client {
@@ -1542,6 +1628,121 @@ pub mod maintenance_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.Maintenance/CheckNode",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod indexes_client {
+    #![allow(unused_variables, dead_code, missing_docs)]
+    use tonic::codegen::*;
+    #[derive(Debug, Clone)]
+    pub struct IndexesClient<T, F = IdentityInterceptor> {
+        inner: tonic::client::Grpc<T, F>,
+    }
+    impl IndexesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: std::convert::TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl IndexesClient<tonic::transport::Channel> {
+        pub fn new(inner: tonic::transport::Channel) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+    }
+    impl<F: tonic::service::Interceptor> IndexesClient<tonic::transport::Channel, F> {
+        pub fn with_interceptor(
+            inner: tonic::transport::Channel,
+            interceptor: F,
+        ) -> IndexesClient<tonic::transport::Channel, F> {
+            let inner = tonic::client::Grpc::with_interceptor(inner, interceptor);
+            Self { inner }
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        pub async fn find_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindKeyRequest>,
+        ) -> Result<tonic::Response<super::FindKeyResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Indexes/FindKey",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn find_saved(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindSavedRequest>,
+        ) -> Result<tonic::Response<super::FindSavedResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Indexes/FindSaved",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn index_progress(
+            &mut self,
+            request: impl tonic::IntoRequest<super::IndexProgressRequest>,
+        ) -> Result<tonic::Response<super::IndexProgressResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Indexes/IndexProgress",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -2841,5 +3042,193 @@ pub mod maintenance_server {
         F: tonic::service::Interceptor,
     {
         const NAME: &'static str = "balsa.internal.Maintenance";
+    }
+}
+/// Generated server implementations.
+pub mod indexes_server {
+    #![allow(unused_imports, unused_variables, dead_code, missing_docs, unused_mut)]
+    use tonic::codegen::{
+        http::uri::PathAndQuery,
+        futures::{
+            stream::{self, Stream, StreamExt},
+            future::FutureExt,
+        },
+        *,
+    };
+    pub trait Indexes: Send + Sync + 'static {
+        fn find_key(
+            &self,
+            request: tonic::Request<super::FindKeyRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::FindKeyResponse>, tonic::Status>> + std::marker::Send;
+        fn find_saved(
+            &self,
+            request: tonic::Request<super::FindSavedRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::FindSavedResponse>, tonic::Status>> + std::marker::Send;
+        fn index_progress(
+            &self,
+            request: tonic::Request<super::IndexProgressRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::IndexProgressResponse>, tonic::Status>> + std::marker::Send;
+    }
+    #[derive(Debug)]
+    pub struct IndexesServer<T: Indexes, F> {
+        inner: Arc<T>,
+        interceptor: F,
+    }
+    impl<T: Indexes> IndexesServer<T, IdentityInterceptor> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self { inner, interceptor: Ok }
+        }
+    }
+    impl<T: Indexes, F> IndexesServer<T, F>
+    where
+        F: tonic::service::Interceptor,
+    {
+        pub fn with_interceptor(inner: T, interceptor: F) -> Self {
+            Self {
+                inner: Arc::new(inner),
+                interceptor,
+            }
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+    }
+    impl<T, F> tonic::codegen::Service<(PathAndQuery, tonic::Request<BoxMessageStream>)>
+    for IndexesServer<T, F>
+    where
+        T: Indexes,
+        F: tonic::service::Interceptor,
+    {
+        type Response = tonic::Response<BoxMessageStream>;
+        type Error = tonic::Status;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(
+            &mut self,
+            (path, request): (PathAndQuery, tonic::Request<BoxMessageStream>),
+        ) -> Self::Future {
+            let inner = self.inner.clone();
+            let mut request = match request.intercept(&mut self.interceptor) {
+                Ok(r) => r,
+                Err(e) => return Box::pin(async move { Err(e) }),
+            };
+            match path.path() {
+                "/balsa.internal.Indexes/FindKey" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first.unwrap().downcast::<super::FindKeyRequest>().unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .find_key(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Indexes/FindSaved" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::FindSavedRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .find_saved(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Indexes/IndexProgress" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::IndexProgressRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .index_progress(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                _ => {
+                    Box::pin(async move {
+                        Err(tonic::Status::invalid_argument(format!("no path: {path}")))
+                    })
+                }
+            }
+        }
+    }
+    impl<T, F> Clone for IndexesServer<T, F>
+    where
+        T: Indexes,
+        F: Clone,
+    {
+        fn clone(&self) -> Self {
+            Self {
+                inner: self.inner.clone(),
+                interceptor: self.interceptor.clone(),
+            }
+        }
+    }
+    impl<T, F> tonic::transport::NamedService for IndexesServer<T, F>
+    where
+        T: Indexes,
+        F: tonic::service::Interceptor,
+    {
+        const NAME: &'static str = "balsa.internal.Indexes";
     }
 }

@@ -23,6 +23,9 @@ pub struct Topic {
     /// absent in lists and catalog events
     #[prost(message, optional, tag = "9")]
     pub settings: ::core::option::Option<Settings>,
+    /// murmur2, crc32 or fnv1a if it is indexed: keys in other partitions are refused
+    #[prost(string, tag = "10")]
+    pub index_partitioner: ::prost::alloc::string::String,
 }
 /// The settings that are set on a topic or group, under Kafka's names. All others have their defaults.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1139,6 +1142,30 @@ pub struct TrimResponse {
     pub start: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFencesRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListFencesResponse {
+    /// by name
+    #[prost(message, repeated, tag = "1")]
+    pub fences: ::prost::alloc::vec::Vec<Fence>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveFenceRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveFenceResponse {
+    /// false if no partition had it
+    #[prost(bool, tag = "1")]
+    pub removed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseFenceRequest {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
@@ -1932,6 +1959,9 @@ pub struct ErrorDetail {
     /// the bound or the actual number it was held against
     #[prost(uint64, tag = "5")]
     pub limit: u64,
+    /// with KEY_CHANGED: the key's version, unless it is absent
+    #[prost(string, optional, tag = "6")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// An operation on some topics, groups or keys, or on the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2554,6 +2584,141 @@ pub struct RecoverPartitionResponse {
     #[prost(uint32, tag = "3")]
     pub survivor: u32,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendToKeyRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// all of them are appended, or none; they need no key, and one without a value deletes it
+    #[prost(message, repeated, tag = "3")]
+    pub records: ::prost::alloc::vec::Vec<Record>,
+    #[prost(message, optional, tag = "6")]
+    pub fence: ::core::option::Option<Fence>,
+    /// Any unique text, such as a UUID; no call opens it. It has one request at a time. Each new request has a higher sequence,
+    /// and a retry is unchanged: it gets the first attempt's offsets, or its refusal.
+    #[prost(string, tag = "7")]
+    pub session: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub sequence: u64,
+    /// it needs a session
+    #[prost(oneof = "append_to_key_request::Condition", tags = "4, 5")]
+    pub condition: ::core::option::Option<append_to_key_request::Condition>,
+}
+/// Nested message and enum types in `AppendToKeyRequest`.
+pub mod append_to_key_request {
+    /// it needs a session
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Condition {
+        #[prost(string, tag = "4")]
+        IfVersion(::prost::alloc::string::String),
+        #[prost(bool, tag = "5")]
+        IfAbsent(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendToKeyResponse {
+    #[prost(message, optional, tag = "1")]
+    pub receipt: ::core::option::Option<Receipt>,
+    /// of the last record; absent if that deletes the key
+    #[prost(string, optional, tag = "2")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadKeyRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// asks for the key's records from this offset on, with tombstones, instead of the newest
+    #[prost(uint64, optional, tag = "3")]
+    pub history_from: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadKeyResponse {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// none if the key is absent
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<KeyRecord>,
+    /// where a history continues; absent if it is complete
+    #[prost(uint64, optional, tag = "3")]
+    pub next_offset: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyRecord {
+    #[prost(message, optional, tag = "1")]
+    pub record: ::core::option::Option<Record>,
+    /// opaque
+    #[prost(string, tag = "2")]
+    pub version: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeIndexRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexStatus {
+    #[prost(enumeration = "index_status::State", tag = "1")]
+    pub state: i32,
+    /// in all partitions
+    #[prost(uint64, tag = "2")]
+    pub offsets: u64,
+    #[prost(uint64, tag = "3")]
+    pub indexed_offsets: u64,
+    /// where that record is
+    #[prost(uint32, tag = "4")]
+    pub misplaced_partition: u32,
+    #[prost(uint64, tag = "5")]
+    pub misplaced_offset: u64,
+}
+/// Nested message and enum types in `IndexStatus`.
+pub mod index_status {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        NoIndex = 0,
+        Building = 1,
+        Ready = 2,
+        /// an earlier record is not in its key's partition
+        Unusable = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::NoIndex => "NO_INDEX",
+                Self::Building => "BUILDING",
+                Self::Ready => "READY",
+                Self::Unusable => "UNUSABLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NO_INDEX" => Some(Self::NoIndex),
+                "BUILDING" => Some(Self::Building),
+                "READY" => Some(Self::Ready),
+                "UNUSABLE" => Some(Self::Unusable),
+                _ => None,
+            }
+        }
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeState {
@@ -2707,6 +2872,10 @@ pub enum Reason {
     NotACopy = 43,
     /// of the topic's message.timestamp.\*.max.ms
     TimestampOutOfRange = 44,
+    /// the key does not have the expected version; also the retry of a refused request
+    KeyChanged = 45,
+    /// an open transaction has written the key; send the request again
+    KeyInTransaction = 46,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2760,6 +2929,8 @@ impl Reason {
             Self::Diverged => "DIVERGED",
             Self::NotACopy => "NOT_A_COPY",
             Self::TimestampOutOfRange => "TIMESTAMP_OUT_OF_RANGE",
+            Self::KeyChanged => "KEY_CHANGED",
+            Self::KeyInTransaction => "KEY_IN_TRANSACTION",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2810,6 +2981,8 @@ impl Reason {
             "DIVERGED" => Some(Self::Diverged),
             "NOT_A_COPY" => Some(Self::NotACopy),
             "TIMESTAMP_OUT_OF_RANGE" => Some(Self::TimestampOutOfRange),
+            "KEY_CHANGED" => Some(Self::KeyChanged),
+            "KEY_IN_TRANSACTION" => Some(Self::KeyInTransaction),
             _ => None,
         }
     }
@@ -3039,6 +3212,25 @@ pub mod topics_client {
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
+        pub async fn describe_index(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeIndexRequest>,
+        ) -> Result<tonic::Response<super::IndexStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.v1.Topics/DescribeIndex",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
     }
 }
 /// Generated client implementations.
@@ -3211,6 +3403,40 @@ pub mod log_client {
             let path = http::uri::PathAndQuery::from_static("/balsa.v1.Log/RaiseFence");
             self.inner.unary(request.into_request(), path, codec).await
         }
+        pub async fn list_fences(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFencesRequest>,
+        ) -> Result<tonic::Response<super::ListFencesResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static("/balsa.v1.Log/ListFences");
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn remove_fence(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveFenceRequest>,
+        ) -> Result<tonic::Response<super::RemoveFenceResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static("/balsa.v1.Log/RemoveFence");
+            self.inner.unary(request.into_request(), path, codec).await
+        }
         pub async fn trim(
             &mut self,
             request: impl tonic::IntoRequest<super::TrimRequest>,
@@ -3322,6 +3548,42 @@ pub mod records_client {
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.v1.Records/ReadRecords",
             );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn append_to_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppendToKeyRequest>,
+        ) -> Result<tonic::Response<super::AppendToKeyResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.v1.Records/AppendToKey",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn read_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadKeyRequest>,
+        ) -> Result<tonic::Response<super::ReadKeyResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static("/balsa.v1.Records/ReadKey");
             self.inner.unary(request.into_request(), path, codec).await
         }
     }
@@ -4585,6 +4847,10 @@ pub mod topics_server {
             &self,
             request: tonic::Request<super::DescribeCompactionRequest>,
         ) -> impl std::future::Future<Output = Result<tonic::Response<super::CompactionStatus>, tonic::Status>> + std::marker::Send;
+        fn describe_index(
+            &self,
+            request: tonic::Request<super::DescribeIndexRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::IndexStatus>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct TopicsServer<T: Topics, F> {
@@ -4859,6 +5125,29 @@ pub mod topics_server {
                         )
                     })
                 }
+                "/balsa.v1.Topics/DescribeIndex" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::DescribeIndexRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .describe_index(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
                 _ => {
                     Box::pin(async move {
                         Err(tonic::Status::invalid_argument(format!("no path: {path}")))
@@ -4931,6 +5220,14 @@ pub mod log_server {
             &self,
             request: tonic::Request<super::RaiseFenceRequest>,
         ) -> impl std::future::Future<Output = Result<tonic::Response<super::Receipt>, tonic::Status>> + std::marker::Send;
+        fn list_fences(
+            &self,
+            request: tonic::Request<super::ListFencesRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::ListFencesResponse>, tonic::Status>> + std::marker::Send;
+        fn remove_fence(
+            &self,
+            request: tonic::Request<super::RemoveFenceRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::RemoveFenceResponse>, tonic::Status>> + std::marker::Send;
         fn trim(
             &self,
             request: tonic::Request<super::TrimRequest>,
@@ -5136,6 +5433,52 @@ pub mod log_server {
                         )
                     })
                 }
+                "/balsa.v1.Log/ListFences" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::ListFencesRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .list_fences(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.v1.Log/RemoveFence" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::RemoveFenceRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .remove_fence(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
                 "/balsa.v1.Log/Trim" => {
                     let inner = self.inner.clone();
                     Box::pin(async move {
@@ -5202,6 +5545,14 @@ pub mod records_server {
             &self,
             request: tonic::Request<super::ReadRecordsRequest>,
         ) -> impl std::future::Future<Output = Result<tonic::Response<super::ReadRecordsResponse>, tonic::Status>> + std::marker::Send;
+        fn append_to_key(
+            &self,
+            request: tonic::Request<super::AppendToKeyRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::AppendToKeyResponse>, tonic::Status>> + std::marker::Send;
+        fn read_key(
+            &self,
+            request: tonic::Request<super::ReadKeyRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::ReadKeyResponse>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct RecordsServer<T: Records, F> {
@@ -5308,6 +5659,49 @@ pub mod records_server {
                             });
                         let response: tonic::Response<_> = (*inner)
                             .read_records(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.v1.Records/AppendToKey" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::AppendToKeyRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .append_to_key(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.v1.Records/ReadKey" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first.unwrap().downcast::<super::ReadKeyRequest>().unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .read_key(request)
                             .await?;
                         Ok(
                             response

@@ -215,6 +215,11 @@ impl Restore<'_> {
         let (stored, has_log_time) =
             (&self.source.partitions[number as usize], self.source.topic.settings.has_log_time);
         let mut reader = PartitionReader::new(&self.copier, stored, has_log_time);
+        match reader.saved_outcomes().await {
+            Ok(saved) => drop(guards.outcomes.splice(..0, saved)),
+            Err(_) if is_accepted(self.accepted, SESSIONS, &self.target.name) => {}
+            Err(error) => return Err(copy_failed(error).advised(&format!("to do without, add --accept {SESSIONS}"))),
+        }
         let mut writer = Writer::begin(&self.client, &self.target, number, self.source, self.offsets).await?;
         let (mut copied, mut batch, mut batch_time) = (Copied::default(), BatchBuilder::new(), TimestampMs::ZERO);
         // Each offset in the guards gets the number of copied records below it.

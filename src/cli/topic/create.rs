@@ -44,6 +44,8 @@ pub(super) struct CreateArgs {
     local: super::LocalRetention,
     #[command(flatten)]
     compaction: CompactionArgs,
+    #[command(flatten)]
+    rules: super::rules::RuleArgs,
     /// Set a Kafka topic setting; repeatable
     #[arg(long, short, alias = "topic-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
     config: Vec<Setting>,
@@ -62,7 +64,7 @@ impl CreateArgs {
             return Err(Failure::usage("the compaction options have no effect without --compact"));
         }
         let has_time = self.kept.retention.is_some() || self.config.iter().any(|(name, _)| name == "retention.ms");
-        let settings = self.config.iter().cloned().chain(self.local.settings());
+        let settings = self.config.iter().cloned().chain(self.local.settings()).chain(self.rules.settings());
         Ok(NewTopic {
             partitions: Some(self.partitions),
             replication: self.replication,
@@ -70,7 +72,7 @@ impl CreateArgs {
             retention: retention.unwrap_or_default(),
             compaction: compaction.unwrap_or_default(),
             settings: settings.filter_map(|(name, value)| Some((name, value?))).collect(),
-            use_default_retention: !has_time && compaction.is_none(),
+            use_default_retention: !has_time && compaction.is_none() && !self.rules.has_index(),
         })
     }
 }
@@ -99,6 +101,7 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &CreateArgs) -> Re
             Err(error) => return Err(error.into()),
         }
     };
+    args.rules.await_index(client, name).await?;
     done(out, "created", &topic)?;
     settings::note_ignored(&args.config);
     if let Some(age) = topic.retention.age_ms.filter(|_| new.use_default_retention).map(duration_text) {

@@ -14,9 +14,9 @@ mod driver;
 mod lane;
 mod link;
 
-use super::partitioner::partition_of_key;
 use super::types::Receipt;
 use super::{check_partition, Client, ClientError, Session};
+use crate::Partitioner;
 use balsa_batch::{BatchBuilder, RecordRef};
 use balsa_common::limits::BATCH_RECORDS_MAX;
 use driver::{Driver, ProducerRequest};
@@ -152,6 +152,7 @@ struct Shared {
     options: ProducerOptions,
     /// The topic's own bound of one batch.
     batch_bytes_max: usize,
+    partitioner: Partitioner,
     lanes: Vec<Mutex<Filling>>,
     room: Semaphore,
     /// Records taken and not yet resolved.
@@ -213,6 +214,7 @@ impl Producer {
         let shared = Arc::new(Shared {
             topic: topic.to_string(),
             batch_bytes_max,
+            partitioner: described.index.unwrap_or_default(),
             lanes: described.partitions.iter().map(|_| Mutex::default()).collect(),
             room: Semaphore::new(buffer_bytes),
             unresolved: AtomicU64::new(0),
@@ -233,6 +235,12 @@ impl Producer {
     #[must_use]
     pub fn partitions(&self) -> u32 {
         self.shared.lanes.len() as u32
+    }
+
+    /// How it chooses the partition of a key.
+    #[must_use]
+    pub fn partitioner(&self) -> Partitioner {
+        self.shared.partitioner
     }
 
     /// How often a server has reported that this producer waits for its quota.
@@ -327,7 +335,7 @@ impl Shared {
     fn partition_for(&self, key: Option<&[u8]>) -> u32 {
         let count = self.lanes.len() as u32;
         match key {
-            Some(key) => partition_of_key(key, count),
+            Some(key) => self.partitioner.partition(key, count),
             None => self.sticky.load(Ordering::Relaxed) % count.max(1),
         }
     }

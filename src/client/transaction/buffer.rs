@@ -1,6 +1,6 @@
 //! Routes a transaction's records to the partitions of one topic, and collects them into batches.
 
-use crate::{check_partition, partition_of_key, ClientError, Outgoing, Topic};
+use crate::{check_partition, ClientError, Outgoing, Partitioner, Topic};
 use balsa_batch::BatchBuilder;
 use balsa_common::limits::BATCH_RECORDS_MAX;
 use bytes::Bytes;
@@ -12,6 +12,7 @@ const BATCH_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct TopicBuffer {
     partitions: u32,
+    partitioner: Partitioner,
     batch_bytes_max: usize,
     /// The partition for records without a key. It changes with each batch, so a small transaction needs few markers.
     turn: u32,
@@ -22,12 +23,18 @@ pub(super) struct TopicBuffer {
 impl TopicBuffer {
     pub fn new(topic: &Topic, random: u64) -> TopicBuffer {
         let (partitions, batch_bytes_max) = (topic.partitions.len() as u32, topic.batch_bytes_allowed());
-        TopicBuffer { partitions, batch_bytes_max, turn: random as u32 % partitions.max(1), batches: BTreeMap::new() }
+        TopicBuffer {
+            partitions,
+            partitioner: topic.index.unwrap_or_default(),
+            batch_bytes_max,
+            turn: random as u32 % partitions.max(1),
+            batches: BTreeMap::new(),
+        }
     }
 
     /// Returns by how many bytes the buffer has grown.
     pub fn push(&mut self, topic: &str, Outgoing { partition, record }: Outgoing<'_>) -> Result<usize, ClientError> {
-        let chosen = partition.or(record.key.map(|key| partition_of_key(key, self.partitions)));
+        let chosen = partition.or(record.key.map(|key| self.partitioner.partition(key, self.partitions)));
         let (partition, max) = (chosen.unwrap_or(self.turn), self.batch_bytes_max);
         check_partition(topic, partition, self.partitions)?;
         if let Some(open) = self.batches.get_mut(&partition).and_then(|batches| batches.last_mut()) {

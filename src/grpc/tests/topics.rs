@@ -45,6 +45,7 @@ async fn a_creation_waits_for_all_leaders_and_everybody_is_told_the_same_topic()
     let settings = [("retention.ms", "5"), ("retention.bytes", "6"), ("max.message.bytes", "700")]
         .map(|(name, value)| wire::Setting { name: name.into(), value: Some(value.into()) });
     let expected = wire::Topic {
+        index_partitioner: String::new(),
         name: "t".into(),
         id: uuid::Uuid::from_bytes(node.catalog().topic("t").unwrap().id.0).to_string(),
         partitions: vec![partition(0, 1), partition(1, 2)],

@@ -4,45 +4,44 @@
 //! Those of one partition form one batch; several partitions are not atomic.
 
 mod encode;
+mod failure;
 mod gzip;
 mod headers;
+mod identity;
 mod input;
+pub(super) mod key;
+
+pub(super) use failure::Failure;
 
 use super::body::{discard, receive, ReservedBody};
 use super::query::Query;
 use super::Shared;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::header::{HeaderValue, RETRY_AFTER};
 use axum::http::request::Parts;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::Json;
-use balsa_batch::BatchError;
-use balsa_client::partition_of_key;
+use balsa_batch::Partitioner;
 use balsa_common::access::Operation;
 use balsa_common::ids::Offset;
 use balsa_common::limits::REQUEST_BYTES_MAX;
-use balsa_common::results::Rejection;
-use balsa_registry::RegistryError;
-use balsa_server::arrival::Arrival;
-use balsa_server::rpc::errors::http_status;
 use balsa_server::service::table::judged;
-use balsa_server::service::{Cause, Conditions, PlainRecord, PreparedBatch, Service, ServiceError, Traffic};
+use balsa_server::service::{Conditions, PlainRecord, PreparedBatch, Service, ServiceError, Target, Traffic};
 use balsa_state::catalog::QuotaKind;
-use balsa_state::partition::{Claim, Fence, IdempotencyKey};
+use balsa_state::partition::{Claim, Fence, IdempotencyKey, RequestId};
 use encode::Encoder;
 use futures::future::join_all;
+use identity::RetryIdentity;
 use input::{Encoders, Input};
 use serde::Serialize;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use tonic::Status;
 
 const PARAMETERS: &str =
-    "key, partition, expected_offset, fence, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
+    "key, partition, partitions, expected_offset, fence, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
 /// A larger body is parsed off the network threads.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
@@ -53,6 +52,11 @@ struct Appended {
     records: Vec<Place>,
     /// An earlier request had appended them all.
     repeated: bool,
+    /// The topic's present number, for the next request of a session.
+    partitions: u32,
+    /// Of the key, after a request to one; null if that is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<Option<String>>,
 }
 
 #[derive(Serialize)]
@@ -66,6 +70,7 @@ struct Routing {
     /// The one that the request names.
     partition: Option<u32>,
     partitions: u32,
+    partitioner: Partitioner,
     /// For records without a key.
     turn: u64,
     /// An expected offset is that of one partition, which the request must determine.
@@ -79,66 +84,78 @@ struct Plan {
     batches: Vec<PreparedBatch>,
 }
 
-#[derive(Debug)]
-struct Failure {
-    status: StatusCode,
-    message: String,
-    may_have_happened: bool,
-    /// The condition that does not hold.
-    rejection: Option<Rejection>,
-}
-
 pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<String>, request: Request) -> Response {
     let (head, mut body) = request.into_parts();
     append(&shared, topic, &head, &mut body).await.inspect_err(|_| discard(body)).map(Json).into_response()
 }
 
 async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -> Result<Appended, Failure> {
-    head.extensions.get::<Arrival>().inspect(|arrival| arrival.stay());
-    let service = shared.enter(head, const { judged("POST /topics/{topic}/records") }).await?;
+    let service = shared.enter_and_stay(head, const { judged("POST /topics/{topic}/records") }).await?;
     let first = service.target_for(Operation::Write, &topic, 0).await?;
     let mut query = Query::of(&head.uri);
     let (input, partition) = (Input::of(&mut query, head)?, query.parsed::<u32>("partition", "a number")?);
     let conditions = Conditions {
         expected_offset: query.parsed("expected_offset", "a number")?.map(Offset),
         fence: query.text("fence").map(|text| Fence::parse(&text)).transpose().map_err(Failure::invalid)?,
+        key: None,
     };
+    let known_partitions = query.parsed::<u32>("partitions", "a number")?;
     let encoders = [Encoder::of(&service, &mut query, "key_").await?, Encoder::of(&service, &mut query, "").await?];
     query.finish(PARAMETERS)?;
-    let (key, is_compressed, format) =
-        (idempotency_key(&service, head)?, gzip::is_used(&head.headers)?, input.format());
-    if conditions.expected_offset.is_some() && key.is_none() {
-        let why = "expected_offset needs an Idempotency-Key, or the retry of a successful append would be refused";
-        return Err(Failure::invalid(why));
-    }
+    let (identity, is_compressed, format) =
+        (RetryIdentity::of(&service, head)?, gzip::is_used(&head.headers)?, input.format());
+    let needs_count = matches!(identity, Some(RetryIdentity::Session { .. })) && partition.is_none();
+    let partitions = partitions_to_use(&service, &first, known_partitions, needs_count).await?;
 
     let body = receive(&service, Traffic::Records, body, REQUEST_BYTES_MAX).await?;
     let body = Arc::new(if is_compressed { gzip::decompress(&service, body).await? } else { body });
     let records = parse(&service, input, body.clone(), &encoders).await?;
-    let mut fingerprint = key.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
+    let fingerprint = identity.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
     service.quotas().await_quota_briefly(QuotaKind::Produce, records.iter().map(input::stored_bytes).sum()).await?;
 
     // The retry of an idempotent request must find the same partition.
     let any = || service.appends().available_partition(&first, shared.appends.fetch_add(1, Ordering::Relaxed)).into();
     let routing = Routing {
         partition,
-        partitions: first.topic_partitions(),
-        turn: key.map_or_else(any, IdempotencyKey::to_number),
+        partitions,
+        partitioner: first.partitioner(),
+        turn: identity.map_or_else(any, RetryIdentity::turn),
         expects_offset: conditions.expected_offset.is_some(),
     };
     // Before the claim, so that a refused request does not use up its key.
     let mut plan = routing.plan(&service, &topic, &records).await?;
-    if let Some(key) = key {
-        let partitions;
-        Claim { fingerprint, partitions } = claim(&service, &topic, key, fingerprint, format, &encoders).await?;
+    let mut id = identity.map(|identity| identity.to_id(fingerprint));
+    if let Some(RetryIdentity::Key(key)) = identity {
+        let Claim { fingerprint, partitions } = claim(&service, &topic, key, fingerprint, format, &encoders).await?;
         if partitions != routing.partitions {
             plan = Routing { partitions, ..routing }.plan(&service, &topic, &records).await?;
         }
+        // A partition may remember a key for longer than its claim lasts, and must not take new records for a retry.
+        let key = IdempotencyKey::of([&key.0[..], &fingerprint.to_le_bytes()]);
+        id = Some(RequestId { key, sequence: 0, fingerprint: 0 });
     }
-    // A partition may remember a key for longer than its claim lasts, and must not take new records for a retry.
-    let key = key.map(|key| IdempotencyKey::of([&key.0[..], &fingerprint.to_le_bytes()]));
     drop((records, body)); // the batches reserve from the same budget
-    append_all(&service, topic, plan, key, &conditions).await
+    append_all(&service, &first, plan, id, &conditions).await
+}
+
+/// A retry must reach the same partitions although the topic may have grown. A session claims nothing, so its client names
+/// the number.
+async fn partitions_to_use(
+    service: &Service,
+    first: &Target,
+    known: Option<u32>,
+    needs_count: bool,
+) -> Result<u32, Failure> {
+    match known {
+        _ if first.is_indexed() => Ok(first.topic_partitions()),
+        Some(0) => Err(Failure::invalid("partitions must be at least 1")),
+        Some(count) => Ok(service.target_for(Operation::Write, first.name().0, count - 1).await.map(|_| count)?),
+        None if needs_count => Err(Failure::invalid(format!(
+            "a request in a session must name its partition, or the topic's number of them: add partitions={}",
+            first.topic_partitions()
+        ))),
+        None => Ok(first.topic_partitions()),
+    }
 }
 
 async fn parse(
@@ -154,17 +171,6 @@ async fn parse(
         true => encode::encode_all(service, records, encoders.clone(), has_lines).await,
         false => Ok(records),
     }
-}
-
-/// Users cannot suppress each other's records by using the same key.
-fn idempotency_key(service: &Service, head: &Parts) -> Result<Option<IdempotencyKey>, Failure> {
-    let Some(header) = head.headers.get("idempotency-key").map(HeaderValue::as_bytes) else { return Ok(None) };
-    // The IETF's draft has quotes, and most clients have none.
-    let key = header.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(header);
-    if key.is_empty() {
-        return Err(Failure::invalid("the Idempotency-Key is empty"));
-    }
-    Ok(Some(IdempotencyKey::of([service.access().user().unwrap_or_default().as_bytes(), key])))
 }
 
 /// Covers the body and all that selects partitions. Encoded values are left out: a retry may meet a newer schema.
@@ -207,7 +213,7 @@ impl Routing {
     async fn plan(&self, service: &Service, topic: &str, records: &[PlainRecord]) -> Result<Plan, Failure> {
         let (mut plan, mut shares) = (Plan::default(), BTreeMap::<u32, Vec<PlainRecord>>::new());
         for record in records {
-            let of_key = || record.key.as_ref().map(|key| partition_of_key(key, self.partitions));
+            let of_key = || record.key.as_ref().map(|key| self.partitioner.partition(key, self.partitions));
             let partition = self.partition.or_else(of_key).unwrap_or((self.turn % u64::from(self.partitions)) as u32);
             let share = shares.entry(partition).or_default();
             plan.places.push(Place { partition, offset: share.len() as u64 });
@@ -226,88 +232,36 @@ impl Routing {
 
 async fn append_all(
     service: &Service,
-    topic: String,
+    first: &Target,
     Plan { mut places, batches }: Plan,
-    key: Option<IdempotencyKey>,
+    id: Option<RequestId>,
     conditions: &Conditions,
 ) -> Result<Appended, Failure> {
-    let appends = batches.into_iter().map(|batch| service.appends().append_prepared(batch, key, conditions.clone()));
+    let appends = batches.into_iter().map(|batch| service.appends().append_prepared(batch, id, conditions.clone()));
     let (mut receipts, mut errors) = (BTreeMap::new(), Vec::new());
     for outcome in join_all(appends).await {
         match outcome {
-            Ok(done) => drop(receipts.insert(done.receipt.partition, done.receipt)),
+            Ok(done) => drop(receipts.insert(done.acknowledgement.receipt.partition, done.acknowledgement.receipt)),
             Err(error) => errors.push(error),
         }
     }
     let count = receipts.len() + errors.len();
     match errors.into_iter().max_by_key(ServiceError::may_have_happened) {
         Some(error) if receipts.is_empty() => Err(error.into()),
-        Some(error) => Err(Failure {
-            status: StatusCode::GATEWAY_TIMEOUT,
-            message: format!(
-                "{} of {count} partitions have appended their records, but another failed: {error}",
-                receipts.len()
-            ),
-            may_have_happened: true,
-            rejection: None,
-        }),
+        Some(error) => {
+            let done = receipts.len();
+            let why = format!("{done} of {count} partitions have appended their records, but another failed: {error}");
+            Err(Failure::invalid(why).after_partial_effect())
+        }
         None => {
             places.iter_mut().for_each(|place| place.offset += receipts[&place.partition].offset.0);
-            Ok(Appended { topic, records: places, repeated: receipts.values().all(|receipt| receipt.repeated) })
+            Ok(Appended {
+                topic: first.name().0.into(),
+                records: places,
+                repeated: receipts.values().all(|receipt| receipt.repeated),
+                partitions: first.topic_partitions(),
+                version: None,
+            })
         }
-    }
-}
-
-impl Failure {
-    fn new(status: StatusCode, message: impl Into<String>) -> Failure {
-        Failure { status, message: message.into(), may_have_happened: false, rejection: None }
-    }
-
-    fn invalid(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::BAD_REQUEST, message)
-    }
-}
-
-impl From<Status> for Failure {
-    fn from(status: Status) -> Failure {
-        Failure::new(http_status(&status), status.message())
-    }
-}
-
-impl From<RegistryError> for Failure {
-    fn from(error: RegistryError) -> Failure {
-        let status = StatusCode::from_u16(error.status()).ok().filter(StatusCode::is_client_error);
-        Failure::new(status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE), error.message)
-    }
-}
-
-impl From<ServiceError> for Failure {
-    fn from(error: ServiceError) -> Failure {
-        match error.cause {
-            Cause::Batch(BatchError::TooLong { .. }) => Failure::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                format!("{error}; see `balsa topic alter --batch-bytes-max`"),
-            ),
-            Cause::Rejected {
-                rejection: it @ (Rejection::WrongExpectedOffset { .. } | Rejection::Fenced { .. }),
-                ..
-            } => Failure { rejection: Some(it), ..Failure::new(StatusCode::PRECONDITION_FAILED, error.to_string()) },
-            _ => Failure { may_have_happened: error.may_have_happened(), ..Status::from(error).into() },
-        }
-    }
-}
-
-impl IntoResponse for Failure {
-    fn into_response(self) -> Response {
-        let outcome = if self.may_have_happened { "may_have_happened" } else { "did_not_happen" };
-        let header = matches!(self.status.as_u16(), 429 | 503).then_some([(RETRY_AFTER, "1")]);
-        let mut body =
-            json!({"error": format!("{:.1000}", self.message), "status": self.status.as_u16(), "outcome": outcome});
-        match self.rejection {
-            Some(Rejection::WrongExpectedOffset { tail, .. }) => body["end_offset"] = json!(tail.0),
-            Some(Rejection::Fenced { highest, .. }) => body["highest_token"] = json!(highest),
-            _ => {}
-        }
-        (self.status, header, Json(body)).into_response()
     }
 }

@@ -20,12 +20,21 @@ use super::Shared;
 use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use axum::response::Response;
+use balsa_batch::Record;
+use balsa_client::json_record::JsonRecord;
 use balsa_common::access::{Kind, Operation};
+use balsa_common::backoff::Backoff;
+use balsa_common::ids::TimestampMs;
 use balsa_server::service::Service;
 use futures::{stream, StreamExt};
 use serde_json::{json, Value};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 use tonic::Status;
+
+/// Below the time after which clients give up on a node.
+const STABLE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<String>, head: Parts) -> Response {
     let format = Format::accepted_by(&head);
@@ -49,6 +58,43 @@ pub(super) async fn offsets_at(service: &Service, topic: &str, query: Query, hea
         .iter()
         .map(|span| json!({"topic": topic, "partition": span.partition, "offset": span.next.to_string()}))
         .collect())
+}
+
+/// A record as a stream has it.
+pub(super) async fn record_json(
+    service: &Service,
+    topic: &str,
+    partition: u32,
+    timestamp: TimestampMs,
+    record: &Record,
+    decodes: bool,
+) -> Value {
+    let json = JsonRecord::of(topic, partition, timestamp, record);
+    match decodes {
+        true => json!(reader::DecodedRecord {
+            decoded: decode::Decoder::new(service.clone()).decode(record).await,
+            record: json
+        }),
+        false => json!(json),
+    }
+}
+
+/// Waits until the transactions that are open in a partition now have ended.
+pub(super) async fn await_stable(service: &Service, topic: &str, number: u32) -> Result<(), Status> {
+    let (partitions, began) = (partition::Partitions::described(service, topic).await?, Instant::now());
+    let (mut offsets, mut backoff) = (partitions.offsets(number, false).await?, Backoff::REQUEST);
+    let end = offsets.tail;
+    while offsets.stable < end {
+        if began.elapsed() > STABLE_WAIT_MAX {
+            return Err(Status::deadline_exceeded(format!(
+                "the fence is raised, but {topic}/{number} has a transaction that is open at offset {}; repeat the request",
+                offsets.stable
+            )));
+        }
+        backoff.wait().await;
+        offsets = partitions.offsets(number, false).await?;
+    }
+    Ok(())
 }
 
 /// The number of offsets that readers cannot see until a transaction ends.

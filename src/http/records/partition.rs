@@ -9,7 +9,7 @@ use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_common::wire::{self, log_client::LogClient, records_client::RecordsClient};
-use balsa_server::service::{Served, Service, Target};
+use balsa_server::service::{KeyQuery, Served, Service, Target};
 use balsa_state::catalog::QuotaKind;
 use balsa_storage::segments::ReadBatch;
 use futures::FutureExt;
@@ -29,6 +29,8 @@ pub(super) struct Partitions {
     service: Service,
     pub topic: Arc<str>,
     id: TopicId,
+    /// What the caller must be allowed to do with the topic.
+    operation: Operation,
 }
 
 /// What a read has found.
@@ -50,8 +52,17 @@ pub(super) struct Bounds {
 
 impl Partitions {
     pub async fn of(service: &Service, topic: &str) -> Result<Partitions, Status> {
-        let id = service.target_for(Operation::Read, topic, 0).await?.topic_id();
-        Ok(Partitions { service: service.clone(), topic: topic.into(), id })
+        Partitions::for_operation(service, topic, Operation::Read).await
+    }
+
+    /// For their offsets only.
+    pub async fn described(service: &Service, topic: &str) -> Result<Partitions, Status> {
+        Partitions::for_operation(service, topic, Operation::Describe).await
+    }
+
+    async fn for_operation(service: &Service, topic: &str, operation: Operation) -> Result<Partitions, Status> {
+        let id = service.target_for(operation, topic, 0).await?.topic_id();
+        Ok(Partitions { service: service.clone(), topic: topic.into(), id, operation })
     }
 
     /// Tells the topic from others that had or will have its name, and these of its partitions from what a recovery makes
@@ -92,7 +103,7 @@ impl Partitions {
     }
 
     pub async fn target(&self, number: u32) -> Result<Target, Status> {
-        let target = self.service.target_for(Operation::Read, &self.topic, number).await?;
+        let target = self.service.target_for(self.operation, &self.topic, number).await?;
         (target.topic_id() == self.id).then_some(target).ok_or_else(|| self.made_again())
     }
 
@@ -131,6 +142,26 @@ impl Partitions {
         let found = self.fetch_now(partition, from).await?;
         self.service.quotas().charge_consumed(found.batches.iter().map(|read| read.batch.len()));
         Ok(found)
+    }
+
+    pub fn has_index(&self) -> bool {
+        self.service.indexes().is_ready(&self.topic)
+    }
+
+    /// Like `fetch`, but it returns only the records of one key, and passes all others without reading them.
+    pub async fn fetch_key(&self, partition: u32, key: &[u8], from: Offset) -> Result<Found, Status> {
+        let Bounds { start, stable, .. } = self.offsets(partition, true).await?;
+        if from < start {
+            return Err(Status::out_of_range(format!("offset {from} of {}/{partition} was trimmed", self.topic)));
+        }
+        if self.target(partition).await?.partition_of(key) != partition {
+            return Ok(Found { batches: Vec::new(), next: stable.max(from), tail: stable });
+        }
+        let query =
+            KeyQuery { key: key.to_vec().into(), history_from: Some(from), is_stale: true, omits_record: false };
+        let mut found = self.service.indexes().read_key(&self.topic, &query).await?;
+        found.batches.retain(|read| read.base_offset < found.stable);
+        Ok(Found { batches: found.batches, next: found.next.min(found.stable).max(from), tail: found.stable })
     }
 
     async fn fetch_now(&self, partition: u32, from: Offset) -> Result<Found, Status> {

@@ -51,11 +51,11 @@ const GLANCE_PARTITIONS: usize = 20;
 const SEARCHED_AT_ONCE: usize = 512;
 
 #[derive(Serialize)]
-struct DecodedRecord<'a> {
+pub(super) struct DecodedRecord<'a> {
     #[serde(flatten)]
-    record: JsonRecord<'a>,
+    pub record: JsonRecord<'a>,
     #[serde(flatten)]
-    decoded: DecodedFields,
+    pub decoded: DecodedFields,
 }
 
 pub(crate) struct Reader {
@@ -251,7 +251,11 @@ impl Reader {
             self.skip_to(place, Offset(stable.0.saturating_sub(newest)));
         }
         let next = self.spans[place].next;
-        match self.partitions.fetch(partition, next).await {
+        let fetched = match &self.wanted.key {
+            Some(key) if self.partitions.has_index() => self.partitions.fetch_key(partition, key, next).await,
+            _ => self.partitions.fetch(partition, next).await,
+        };
+        match fetched {
             Err(status) if status.code() == Code::OutOfRange => {
                 let kept = self.partitions.offsets(partition, true).await?;
                 if kept.start > next && !may_start_later && !self.wanted.skips {

@@ -9,7 +9,7 @@ use crate::recovery::{Copier, RecoveryError, StoredLog};
 use balsa_batch::{self as batch, Record, Records};
 use balsa_common::ids::{LogIndex, Offset, TimestampMs};
 use balsa_server::stable_reader::is_committed;
-use balsa_state::partition::{Abort, AbortPage, PartitionView, Piece};
+use balsa_state::partition::{Abort, AbortPage, Outcome, PartitionView, Piece};
 use balsa_storage::segments::{ReadBatch, SegmentSource, StoredFrame};
 use std::collections::VecDeque;
 use std::path::Path;
@@ -99,6 +99,19 @@ impl<'a> PartitionReader<'a> {
             let aborts = self.aborts_among(view, &batches).await?;
             self.batches = batches.into_iter().filter(|read| is_committed(read, &aborts)).collect();
         }
+    }
+
+    /// The outcomes of requests that the state has moved into pages, oldest first.
+    ///
+    /// # Errors
+    /// If a page cannot be read.
+    pub async fn saved_outcomes(&mut self) -> Result<Vec<Outcome>, RecoveryError> {
+        let mut all = Vec::new();
+        for page in self.partition.view.iter().flat_map(|view| view.outcomes.pages.iter()) {
+            let outcomes = page.outcomes(&self.page_entries.get(page.index).await?.frame().data);
+            all.extend(outcomes.ok_or_else(|| self.page_entries.damaged("the outcomes of requests are missing"))?);
+        }
+        Ok(all)
     }
 
     /// When the last record that was returned was appended.

@@ -61,6 +61,7 @@ impl BackgroundTasks {
         let sweep = Sweep { router: router.clone(), log: log.clone(), seen: Default::default() };
         let groups_dir = journal_dir.with_file_name("groups");
         let previous_logs = PreviousLogs { router: router.clone(), disk: disk.clone(), groups_dir, log: log.clone() };
+        let indexes = service.indexes().follow_logs(disk.clone(), journal_dir.with_file_name("indexes"));
         let monitored = disk.clone();
         let segment_io = Box::new(move || monitored.longest_bulk_operation());
         let retention = Retention {
@@ -99,6 +100,10 @@ impl BackgroundTasks {
             from_floor(Box::pin(service.monitoring().record_events())),
             from_floor(Box::pin(service.backups().persist_last_backup(disk, journal_dir))),
             from_floor(Box::pin(archiver.run())),
+            from_floor(Box::pin(indexes)),
+            from_floor(Box::pin(leader_task::run(router.clone(), service.indexes().checker()))),
+            from_floor(Box::pin(leader_task::run(router.clone(), service.topics().missed_rules()))),
+            from_floor(Box::pin(leader_task::run(router.clone(), service.appends().page_mover()))),
         ])
     }
 

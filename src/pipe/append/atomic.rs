@@ -20,7 +20,7 @@ pub(super) async fn append_atomically(common: &Common, args: &AppendArgs, client
     let started = Instant::now();
     let topic = client.describe_topic(&args.topic).await?;
     let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, client, &topic, None));
-    let (form, mut feed) = (args.form(partitions)?, Feed::new(args, partitions)?);
+    let (form, mut feed) = (args.form(partitions)?, Feed::new(args, partitions, topic.index)?);
     let mut transaction = match &args.transactional_id {
         Some(id) => client.transactional_producer(id, args.transaction_timeout).await?.transaction().await?,
         None => client.transaction_with_timeout(args.transaction_timeout).await?,

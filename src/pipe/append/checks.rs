@@ -35,7 +35,7 @@ impl Checks {
             needs_keys: topic.is_compacted() && is_file,
             key: args.key.clone(),
             headers: args.headers.clone(),
-            routing: Routing::new(args, topic.partitions.len() as u32),
+            routing: Routing::new(args, topic.partitions.len() as u32, topic.index),
             resume: resume.filter(|resume| is_file && !resume.has_caught_up()).cloned(),
             tombstones: TombstoneCheck::new(args, client, topic),
             records: 0,

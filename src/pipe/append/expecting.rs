@@ -24,7 +24,7 @@ pub(super) async fn append_expecting(
     let topic = client.describe_topic(&args.topic).await?;
     let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, client, &topic, None));
     args.check_expected_offset(partitions)?;
-    let mut feed = Feed::new(args, partitions)?;
+    let mut feed = Feed::new(args, partitions, topic.index)?;
     feed.progress = FileProgress::new(common, args);
     let input = Input::open(&args.source, args.form(partitions)?, args.input_options(), checks);
     let (builder, tally, printer) = (BatchBuilder::new(), Tally::default(), Printer::new(common, args));

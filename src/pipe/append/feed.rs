@@ -55,13 +55,17 @@ pub(super) struct Feed<'a> {
 }
 
 impl<'a> Feed<'a> {
-    pub(super) fn new(args: &'a AppendArgs, partitions: u32) -> Result<Feed<'a>, Failure> {
+    pub(super) fn new(
+        args: &'a AppendArgs,
+        partitions: u32,
+        of_index: Option<balsa_client::Partitioner>,
+    ) -> Result<Feed<'a>, Failure> {
         args.partition.map_or(Ok(()), |partition| check_partition(&args.topic, partition, partitions))?;
         Ok(Feed {
             key: args.key.as_deref().map(str::as_bytes),
             headers: args.headers().collect(),
             header_bytes: args.headers.iter().map(|(name, value)| name.len() + value.len()).sum(),
-            routing: Routing::new(args, partitions),
+            routing: Routing::new(args, partitions, of_index),
             clock: Clock::default(),
             now: TimestampMs(0),
             line: 0,

@@ -23,6 +23,7 @@ use super::input::{self, Content, Form, Input, Item, JsonRules, KeyField, LineKe
 use super::schema::{Encoder, EncodingArgs};
 use super::{signals, values, Common};
 use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_client::Partitioner;
 use balsa_client::{
     check_partition, AppendConditions, Client, ClientError, Producer, ProducerOptions, Receipt, SessionChoice,
 };
@@ -36,7 +37,7 @@ use feed::Feed;
 use file_progress::FileProgress;
 use report::{conclude, report, End, Printer, Tally};
 use resume::Resume;
-use routing::{Partitioner, Routing};
+use routing::Routing;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -98,7 +99,10 @@ pub struct AppendArgs {
     /// Append to every partition, to delete a key
     #[arg(long, conflicts_with_all = ["partition", "partitioner", "keep_partitions", "expected_offset"])]
     all_partitions: bool,
-    /// The hash that chooses a key's partition [default: murmur2]
+    /// The hash that chooses a key's partition [default: murmur2, or that of the topic's index]
+    ///
+    /// murmur2 is that of Java, franz-go, kafka-python and KafkaJS; crc32 that of librdkafka, kcat and Confluent's clients;
+    /// fnv1a that of Sarama.
     #[arg(long, value_name = "HASH", hide_short_help = true, conflicts_with_all = ["partition", "keep_partitions"])]
     partitioner: Option<Partitioner>,
     /// The key of every record
@@ -376,7 +380,7 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let started = Instant::now();
     let (producer, deliveries) = Producer::open_fenced(client, &args.topic, options, args.fence.clone()).await?;
     let form = args.form(producer.partitions())?;
-    let mut feed = Feed::new(args, producer.partitions())?;
+    let mut feed = Feed::new(args, producer.partitions(), Some(producer.partitioner()))?;
     feed.resume = Resume::open(args, &producer).await?;
     let mut topic = client.describe_topic(&args.topic).await?;
     topic.partitions.truncate(producer.partitions() as usize);
@@ -462,7 +466,7 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
     if let Some(check) = TombstoneCheck::new(args, client, &topic).filter(|_| item.is_tombstone()) {
         check.run().await?;
     }
-    let (routing, mut printer) = (Routing::new(args, partitions), Printer::new(common, args));
+    let (routing, mut printer) = (Routing::new(args, partitions, topic.index), Printer::new(common, args));
     let mut receipts = Vec::new();
     for partition in routing.of(&item, key, 0) {
         let partition = partition.unwrap_or_else(|| rand::random::<u32>() % routing.partitions);

@@ -23,7 +23,7 @@ fn refusal(result: Result<(), Failure>) -> String {
 async fn a_record_keeps_its_headers_and_its_own_time_and_else_has_the_present_one() {
     let (args, began, mut seen) = (args("--json"), Clock::default().now(), Vec::new());
     let text = br#"{"value":"v","timestamp":7,"headers":{"by":"me"}} {"value":"w"}"#;
-    let (mut feed, input) = (Feed::new(&args, 1).unwrap(), Input::of_pipe(&text[..], args.form(1).unwrap()));
+    let (mut feed, input) = (Feed::new(&args, 1, None).unwrap(), Input::of_pipe(&text[..], args.form(1).unwrap()));
     let note = async |feed: &mut Feed<'_>, item: &Item<'_>| {
         let headers = item.headers();
         let record = feed.record(item, &headers);
@@ -37,7 +37,7 @@ async fn a_record_keeps_its_headers_and_its_own_time_and_else_has_the_present_on
 #[test]
 fn an_append_with_a_record_whose_outcome_is_open_ends_as_unknown() {
     let args = args("--session s");
-    let mut feed = Feed::new(&args, 1).unwrap();
+    let mut feed = Feed::new(&args, 1, None).unwrap();
     feed.line = 4;
     let bad = || End::BadInput(Failure::usage("wrong"));
     for (end, unknown, expected) in [

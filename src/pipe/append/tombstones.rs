@@ -29,7 +29,7 @@ impl TombstoneCheck {
             args.partition.is_some() || args.partitioner.is_some() || args.all_partitions || args.keep_partitions;
         let partitions = topic.partitions.len() as u32;
         let check = TombstoneCheck { client: client.clone(), topic: topic.name.clone(), partitions };
-        (topic.is_compacted() && partitions > 1 && !is_chosen).then_some(check)
+        (topic.is_compacted() && partitions > 1 && !is_chosen && topic.index.is_none()).then_some(check)
     }
 
     /// Fails unless every stored key is in the partition that the default hash gives it.

@@ -15,6 +15,7 @@ mod access;
 mod command;
 mod consumers_summary;
 mod figures;
+mod indexes;
 mod leadership;
 #[cfg(not(madsim))]
 mod schema_changes;
@@ -159,6 +160,12 @@ impl Hop {
     #[must_use]
     pub fn on_behalf_of(self, caller: &str) -> Hop {
         Hop { caller: (self.port == Port::Nodes).then(|| caller.into()), ..self }
+    }
+
+    /// The same as this node's own request, for a step of one whose permissions it has checked.
+    #[must_use]
+    pub fn as_node(self) -> Hop {
+        Hop { caller: None, ..self }
     }
 
     /// The same over the channels of a client's connection, if there is one.

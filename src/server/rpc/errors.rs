@@ -10,7 +10,7 @@ use balsa_batch::{BatchError, PackedError};
 use balsa_client::Leader;
 use balsa_common::limits::ERROR_TEXT_BYTES_MAX;
 use balsa_common::metrics::Failure;
-use balsa_common::results::{KeysRejection, MirrorRejection, Rejection, TransactionRejection};
+use balsa_common::results::{KeysRejection, MirrorRejection, Rejection, RuleRejection, TransactionRejection};
 use balsa_common::wire;
 use balsa_state::access::AccessFault;
 use prost::Message;
@@ -52,7 +52,7 @@ type Row = (Code, Reason, u64, u64);
 fn to_detail((_, reason, wanted, limit): Row, may_have_happened: bool, leader: Option<&Leader>) -> wire::ErrorDetail {
     let outcome = if may_have_happened { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
     let leader = leader.cloned().map(leader_to_wire);
-    wire::ErrorDetail { outcome: outcome as i32, reason: reason as i32, leader, wanted, limit }
+    wire::ErrorDetail { outcome: outcome as i32, reason: reason as i32, leader, wanted, limit, version: None }
 }
 
 fn to_status(code: Code, message: String, detail: wire::ErrorDetail) -> Status {
@@ -178,11 +178,17 @@ fn to_wire(error: &ServiceError) -> (Code, wire::ErrorDetail) {
         | Cause::NoQuorum { .. }
         | Cause::Unknown { .. }
         | Cause::Command { .. }
+        | Cause::NotIndexedYet { .. }
+        | Cause::ReplicaUnavailable { .. }
         | Cause::Overloaded(_)
         | Cause::Storage { .. }
         | Cause::ShuttingDown => of_failure(error.failure()),
     };
-    (code, to_detail(row, error.may_have_happened(), error.leader.as_deref()))
+    let mut detail = to_detail(row, error.may_have_happened(), error.leader.as_deref());
+    if let Cause::Rejected { rejection: Rejection::KeyChanged { current }, .. } = error.cause {
+        detail.version = current.map(|version| version.to_string());
+    }
+    (code, detail)
 }
 
 fn batch_reason(error: &BatchError) -> Reason {
@@ -271,6 +277,19 @@ fn of_rejection(rejection: &Rejection) -> Row {
         Rejection::NotFound => (Code::NotFound, Reason::UnknownTopic, 0, 0),
         Rejection::Conflict { wanted, actual } => (Code::FailedPrecondition, Reason::Conflict, wanted, actual),
         Rejection::Mirror(rejection) => (Code::FailedPrecondition, of_mirror(rejection), 0, 0),
+        Rejection::KeyChanged { current } => {
+            // The Rust client's error has only these two numbers. No record has the highest offset.
+            let (offset, time) = current.map_or((u64::MAX, 0), |version| (version.offset.0, version.time.0));
+            (Code::FailedPrecondition, Reason::KeyChanged, offset, time)
+        }
+        Rejection::KeyMisplaced { partition, .. } => (Code::InvalidArgument, Reason::InvalidArgument, 0, partition),
+        Rejection::Rule(rejection) => match rejection {
+            RuleRejection::FenceRequired => (Code::FailedPrecondition, Reason::Fenced, 0, 0),
+            RuleRejection::KeepsKeys => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
+            RuleRejection::Outdated => of_failure(Failure::Overloaded),
+            RuleRejection::RefusedEarlier => (Code::FailedPrecondition, Reason::KeyChanged, u64::MAX, 0),
+            RuleRejection::KeyInTransaction => (Code::Aborted, Reason::KeyInTransaction, 0, 0),
+        },
         Rejection::Keys(rejection) => (Code::FailedPrecondition, of_keys(rejection), 0, 0),
         Rejection::Transaction(rejection) => match rejection {
             TransactionRejection::Fenced

@@ -15,9 +15,10 @@ use tonic::body::Body;
 use tonic::Status;
 
 const APPEND_STREAM: &str = "/balsa.v1.Log/AppendStream";
-const GRPC_WRITES: [&str; 5] = [
+const GRPC_WRITES: [&str; 6] = [
     "/balsa.v1.Log/Append",
     "/balsa.v1.Records/AppendRecords",
+    "/balsa.v1.Records/AppendToKey",
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/Txn",
     "/etcdserverpb.KV/DeleteRange",
@@ -37,7 +38,9 @@ impl Write {
         let path = request.uri().path();
         let write = match path {
             APPEND_STREAM => Write::Stream,
-            _ if !injected::is_losing_responses() || request.method() != http::Method::POST => return None,
+            _ if !injected::is_losing_responses() => return None,
+            _ if path.contains("/keys/") && matches!(request.method().as_str(), "PUT" | "DELETE") => Write::Http,
+            _ if request.method() != http::Method::POST => return None,
             _ if GRPC_WRITES.contains(&path) && header(request, "content-type")?.starts_with("application/grpc") => {
                 Write::Grpc
             }

@@ -4,7 +4,7 @@
 //! the unreachable nodes that a client needs in order to continue.
 
 use super::Unproven;
-use balsa_batch::{BatchError, PackedError};
+use balsa_batch::{BatchError, PackedError, Partitioner};
 use balsa_client::Leader;
 use balsa_common::access::Permission;
 use balsa_common::ids::{NodeId, Offset};
@@ -53,6 +53,9 @@ impl ServiceError {
                 | Rejection::Conflict { .. }
                 | Rejection::Keys(_)
                 | Rejection::Mirror(_)
+                | Rejection::KeyChanged { .. }
+                | Rejection::KeyMisplaced { .. }
+                | Rejection::Rule(_)
                 | Rejection::Transaction(_) => false,
             },
             _ => self.failure() == Failure::TimedOut,
@@ -87,7 +90,9 @@ impl ServiceError {
             | Cause::PastTail { .. }
             | Cause::OtherHistory { .. }
             | Cause::Compacted { .. } => Failure::Refused,
-            Cause::NoLeader { .. } => Failure::NoLeader,
+            Cause::NoLeader { .. } | Cause::NotIndexedYet { .. } | Cause::ReplicaUnavailable { .. } => {
+                Failure::NoLeader
+            }
             Cause::NoQuorum { .. } => Failure::NoQuorum,
             Cause::Unknown { .. } => Failure::TimedOut,
             Cause::Overloaded(_) => Failure::Overloaded,
@@ -190,6 +195,12 @@ pub enum Cause {
     /// The driver refused or lost it.
     #[error("{what}: {source}")]
     Command { what: String, source: CommandError },
+    /// The answer is unknown here, which is not the same as an absent key.
+    #[error("the index of {what} is being built, or cannot be read now; try again shortly, or on another node")]
+    NotIndexedYet { what: String },
+    /// The node with a replica that this one asked has no answer. Nothing was changed.
+    #[error("{what}: node {node} has no answer: {why}")]
+    ReplicaUnavailable { what: String, node: NodeId, why: String },
     /// Too much is under way.
     #[error("{0}; try again shortly")]
     Overloaded(String),
@@ -214,6 +225,14 @@ pub(super) fn at_most(what: &'static str, actual: usize, limit: usize) -> Result
 
 fn rejection_text(rejection: &Rejection) -> String {
     match *rejection {
+        Rejection::KeyMisplaced { partitioner, .. } => {
+            let partitioner = Partitioner::from_code(partitioner as u8).unwrap_or_default();
+            format!("{rejection}; the producer must partition by {partitioner} ({})", partitioner.advice())
+        }
+        Rejection::LimitReached { which, limit } if which == balsa_state::partition::Bound::Outcomes as u64 => format!(
+            "the limit of {limit} {} is reached; use sessions, or shorten the period with `balsa topic alter --retry-period`",
+            bound_text(which)
+        ),
         Rejection::LimitReached { which, limit } => format!("the limit of {limit} {} is reached", bound_text(which)),
         rejection => rejection.to_string(),
     }
@@ -232,6 +251,7 @@ fn bound_text(which: u64) -> &'static str {
             partition::Bound::Pieces => "entries with compacted records in a partition",
             partition::Bound::OpenTransactions => "open transactions in a partition",
             partition::Bound::Queues => "share groups in a partition",
+            partition::Bound::Outcomes => "idempotency keys and sessions within a partition's retry period",
             partition::Bound::Aborts => "recently aborted transactions in a partition",
         };
     }

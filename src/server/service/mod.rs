@@ -28,6 +28,7 @@ mod backups;
 mod clients;
 pub mod consumers;
 mod error;
+mod indexes;
 mod internal;
 mod keys;
 mod large;
@@ -52,14 +53,15 @@ mod verify;
 pub use crate::budget::Reservation;
 pub use access::{table, AccessChanged, AccessControl, Scram, Unproven};
 pub use appends::{
-    Acknowledgement, AppendRequest, Appends, BatchRange, ClientGone, Conditions, NumberedAppend, NumberedOutcome,
-    OpenedSession, PlainRecord, PreparedBatch, SessionPosition,
+    fence_of, Acknowledgement, AppendRequest, Appends, BatchRange, ClientGone, Conditions, KeyAppend, KeyCondition,
+    NumberedAppend, NumberedOutcome, OpenedSession, PlainRecord, PreparedBatch, SessionPosition,
 };
 pub use backups::Backups;
 #[cfg(not(madsim))]
 pub use clients::ClientUsage;
 pub use clients::{Budgets, Clients};
 pub use error::{Cause, ServiceError};
+pub use indexes::{IndexProgress, Indexes, KeyQuery, KeyRecords};
 pub use keys::{KeyStore, KeysAt, KeysSize, LocalKeys, Reserved, ResponseSize};
 pub use leaders::Served;
 pub use memory::{Memory, Traffic};
@@ -116,6 +118,7 @@ struct Shared {
     backups: backups::BackupsState,
     clients: clients::ClientsState,
     consumer_groups: consumers::ConsumerGroupsState,
+    indexes: indexes::IndexesState,
     keys: keys::KeyStoreState,
     mirrors: mirrors::MirrorsState,
     monitoring: monitoring::MonitoringState,
@@ -147,6 +150,7 @@ impl Service {
             backups: Default::default(),
             clients: Default::default(),
             consumer_groups: consumers::ConsumerGroupsState::new(router.clone()),
+            indexes: Default::default(),
             keys: Default::default(),
             mirrors: Default::default(),
             monitoring: Default::default(),

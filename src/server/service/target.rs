@@ -2,9 +2,11 @@
 
 use super::topics::timestamp_limits::TimestampLimits;
 use super::{Cause, Service, ServiceError};
+use balsa_batch::Partitioner;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset, TopicId};
 use balsa_state::catalog::{validate_topic_name, CatalogPartition, MirrorStage, Topic, TopicKind};
+use balsa_state::partition::{Fence, Rules};
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,6 +19,8 @@ pub struct Target {
     /// A mirror fills it, or it has moved away. The partition itself refuses producers only once a copy has begun.
     pub(super) is_copy: bool,
     pub(super) timestamp_limits: Option<Arc<TimestampLimits>>,
+    /// The partition enforces them. It may not have them yet if it is new.
+    pub(super) rules: Rules,
 }
 
 impl Target {
@@ -36,6 +40,34 @@ impl Target {
     #[must_use]
     pub fn topic_partitions(&self) -> u32 {
         self.topic.groups.len() as u32
+    }
+
+    /// Its topic's name, and its number.
+    #[must_use]
+    pub fn name(&self) -> (&str, u32) {
+        (&self.topic.name, self.partition.number)
+    }
+
+    #[must_use]
+    pub fn is_indexed(&self) -> bool {
+        self.rules.index.is_some()
+    }
+
+    /// That of its topic's index, or else Java's.
+    #[must_use]
+    pub fn partitioner(&self) -> Partitioner {
+        self.rules.index.map(|index| index.partitioner).unwrap_or_default()
+    }
+
+    /// The partition of its topic that a key belongs to.
+    #[must_use]
+    pub fn partition_of(&self, key: &[u8]) -> u32 {
+        self.partitioner().partition(key, self.topic_partitions())
+    }
+
+    pub(super) fn check_fence(&self, fence: Option<&Fence>) -> Result<(), Cause> {
+        let checked = self.rules.check_fence(fence.map(|fence| &*fence.name));
+        checked.map_err(|rejection| Cause::Rejected { what: self.to_string(), rejection })
     }
 }
 
@@ -112,6 +144,7 @@ impl Service {
             is_compacted: catalog.cleanup(found.id).compacts,
             is_copy: catalog.mirror_stage(found.id) == Some(MirrorStage::Copying) || catalog.has_moved(found.id),
             timestamp_limits: TimestampLimits::of(&catalog, found, self.clock()),
+            rules: catalog.rules(found, partition),
         })
     }
 }

@@ -41,6 +41,7 @@ impl ConfigureTopic {
         let value = |name: &str| self.kept.get(name).and_then(Option::as_deref);
         value(Cleanup::POLICY).is_none_or(|policy| list_items(policy).eq(["delete"]))
             && value(TAKES_DEAD_LETTERS) != Some("true")
+            && value(super::KEY_INDEX).is_none_or(|partitioner| partitioner == "none")
     }
 }
 

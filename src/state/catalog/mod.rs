@@ -79,6 +79,7 @@ pub(crate) mod snapshot;
 pub mod state;
 mod tiering;
 mod tls;
+mod topic_rules;
 mod topic_settings;
 mod unreachable;
 mod versioned;
@@ -119,9 +120,13 @@ pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tiering::Tiering;
 pub use tls::LEVEL_OF_TLS;
+pub use topic_rules::{
+    index_partitioner, keeps_keys, IndexCheck, FORGETS_KEYS, INDEX_CHECKED, INDEX_SINCE, KEY_INDEX, OWN_SETTINGS,
+    REQUIRED_FENCE, RETRY_PERIOD,
+};
 pub use topic_settings::{
-    check_in_sync_min, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, KAFKAS_BATCH_BYTES,
-    TIMESTAMP_AFTER_MAX, TIMESTAMP_BEFORE_MAX, TOPIC_SETTINGS,
+    check_in_sync_min, listed_settings, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN,
+    KAFKAS_BATCH_BYTES, TIMESTAMP_AFTER_MAX, TIMESTAMP_BEFORE_MAX, TOPIC_SETTINGS,
 };
 pub use unreachable::avoids_nodes;
 pub use view::{

@@ -9,6 +9,7 @@ use super::kept::{ConfigureTopic, KeptSettings};
 use super::origins::inherited_retention_ms;
 use super::settings::{SettingsChange, TopicSettings};
 use super::tiering::Tiering;
+use super::topic_rules::{self, OWN_SETTINGS};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
 use KeptType::{Double, Flag, Int, List, Long, Text};
 use TopicSettingType::{BatchBytes, Kept, RetentionBytes, RetentionMs, TimestampType};
@@ -94,7 +95,7 @@ impl TopicSettingType {
     /// `None` if there is no such setting.
     #[must_use]
     pub fn of(name: &str) -> Option<TopicSettingType> {
-        TOPIC_SETTINGS.iter().find(|known| known.0 == name).map(|known| known.1)
+        TOPIC_SETTINGS.iter().chain(&OWN_SETTINGS).find(|known| known.0 == name).map(|known| known.1)
     }
 
     /// The value in effect for a topic, and whether it is set rather than the default.
@@ -117,6 +118,11 @@ impl TopicSettingType {
         };
         kept.get(name).filter(|_| !differs).map_or((value, differs), |value| (value.to_string(), true))
     }
+}
+
+/// All of Kafka's settings, and those of Balsa's own that are set.
+pub fn listed_settings(kept: &KeptSettings) -> impl Iterator<Item = (&'static str, TopicSettingType)> + '_ {
+    TOPIC_SETTINGS.into_iter().chain(OWN_SETTINGS.into_iter().filter(|(name, _)| kept.contains_key(*name)))
 }
 
 impl KeptType {
@@ -147,7 +153,7 @@ impl KeptType {
             )),
             TIMESTAMP_AFTER_MAX | TIMESTAMP_BEFORE_MAX if value.starts_with('-') => Err(format!("{name} must be at least 0")),
             IN_SYNC_MIN if !value.parse::<u32>().is_ok_and(|count| count >= 1) => Err(format!("{name} must be at least 1")),
-            _ => Ok(value),
+            _ => topic_rules::check_value(name, &value).map(|()| value),
         }
     }
 }

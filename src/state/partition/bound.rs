@@ -24,6 +24,8 @@ pub enum Bound {
     Aborts = 9,
     /// Share groups.
     Queues = 10,
+    /// Idempotency keys and sessions of requests, within the retry period.
+    Outcomes = 11,
 }
 
 impl Bound {
@@ -41,6 +43,7 @@ impl Bound {
             8 => Some(Bound::OpenTransactions),
             9 => Some(Bound::Aborts),
             10 => Some(Bound::Queues),
+            11 => Some(Bound::Outcomes),
             _ => None,
         }
     }

@@ -25,6 +25,10 @@
 //! append input  34 | input digest u64 | the fields of an append                                from level 7 on
 //! query input   35 | producer u64
 //! conditional   39, see `conditional`
+//! requests      41, 42 and 44, see `requests`
+//! set rules     43, see `rules`
+//! list fences   45
+//! remove fence  46 | name
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -39,6 +43,8 @@ use super::conditional::{self, ConditionalCommand, LEVEL_OF_CONDITIONS};
 use super::idempotency::{IdempotentCommand, KIND_APPEND_ONCE, KIND_CLAIM, LEVEL_OF_IDEMPOTENCY};
 use super::mirror::{self, MirrorCommand, LEVEL_OF_MIRRORS};
 use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_REQUEUES, LEVEL_OF_TALLIES};
+use super::requests::{Request, SavePage, KIND_MOVE_PAGE, KIND_REQUEST, KIND_SAVE_PAGE, LEVEL_OF_REQUESTS};
+use super::rules::{self, HeldRules, LEVEL_OF_RULES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use crate::codec::{put_text, text_len, DecodeError, Reader};
@@ -68,6 +74,8 @@ const KIND_OPEN_UNNAMED: u8 = 32;
 const KIND_CLOSE_TRIMMED: u8 = 33;
 const KIND_APPEND_INPUT: u8 = 34;
 const KIND_QUERY_INPUT: u8 = 35;
+const KIND_LIST_FENCES: u8 = 45;
+const KIND_REMOVE_FENCE: u8 = 46;
 
 /// From this feature level, a named session stores a digest of its input.
 pub const LEVEL_OF_INPUT_DIGESTS: Level = Level(7);
@@ -199,6 +207,18 @@ pub enum PartitionCommand {
         was_log_time: bool,
         has_log_time: bool,
     },
+    /// `Done { value: their number, extra: 0 }`. The answer has each token and name.
+    ListFences,
+    /// `Done { value: 1 if there was such a fence, extra: 0 }`.
+    RemoveFence {
+        name: Arc<str>,
+    },
+    SetRules(HeldRules),
+    Request(Request),
+    /// Moves the oldest outcomes out of the state. `Conflict` unless it is the next page.
+    SavePage(SavePage),
+    /// Stores a page again, so that the log before this entry can be deleted.
+    MovePage(SavePage),
     Compaction(CompactionCommand),
     Conditional(ConditionalCommand),
     Transaction(TransactionCommand),
@@ -235,6 +255,8 @@ impl Command for PartitionCommand {
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
             Some(&(mirror::KIND_GUARDS | mirror::KIND_GUARDED_APPEND)) => Some(mirror::LEVEL_OF_GUARDS),
             Some(&conditional::KIND) => Some(LEVEL_OF_CONDITIONS),
+            Some(&(KIND_REQUEST | KIND_SAVE_PAGE | KIND_MOVE_PAGE)) => Some(LEVEL_OF_REQUESTS),
+            Some(&(rules::KIND | KIND_LIST_FENCES | KIND_REMOVE_FENCE)) => Some(LEVEL_OF_RULES),
             Some(&archive::KIND) => Some(LEVEL_OF_ARCHIVES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
@@ -255,7 +277,9 @@ impl Command for PartitionCommand {
     fn adds_data(command: &Bytes) -> bool {
         matches!(
             command.first(),
-            Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON | conditional::KIND))
+            Some(
+                &(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON | conditional::KIND | KIND_REQUEST)
+            )
         ) || matches!(
             command.first(),
             Some(
@@ -273,7 +297,8 @@ impl Command for PartitionCommand {
         matches!(
             command.first(),
             Some(&(KIND_TRIM_TO | KIND_HOLD_SETTINGS | KIND_LET_GO | mirror::KIND_CONTROL | archive::KIND))
-        ) || command.first().copied().is_some_and(CompactionCommand::is_vital)
+        ) || matches!(command.first(), Some(&(rules::KIND | KIND_MOVE_PAGE)))
+            || command.first().copied().is_some_and(CompactionCommand::is_vital)
             || command.first().copied().is_some_and(TransactionCommand::is_vital)
     }
 }
@@ -293,6 +318,18 @@ impl PartitionCommand {
                 into.put_u8(KIND_QUERY_INPUT);
                 into.put_u64_le(producer.0);
             }
+            PartitionCommand::ListFences => into.put_u8(KIND_LIST_FENCES),
+            PartitionCommand::RemoveFence { name } => {
+                into.put_u8(KIND_REMOVE_FENCE);
+                put_text(&mut into, name);
+            }
+            PartitionCommand::SetRules(rules) => {
+                into.put_u8(rules::KIND);
+                rules.encode(&mut into);
+            }
+            PartitionCommand::Request(request) => request.encode(&mut into),
+            PartitionCommand::SavePage(page) => page.encode(KIND_SAVE_PAGE, &mut into),
+            PartitionCommand::MovePage(page) => page.encode(KIND_MOVE_PAGE, &mut into),
             PartitionCommand::Transaction(command) => command.encode(&mut into),
             PartitionCommand::Idempotent(command) => command.encode(&mut into),
             PartitionCommand::Conditional(command) => command.encode(&mut into),
@@ -405,6 +442,12 @@ impl PartitionCommand {
                 PartitionCommand::Mirror(MirrorCommand::decode(kind, &mut reader)?)
             }
             conditional::KIND => PartitionCommand::Conditional(ConditionalCommand::decode(&mut reader)?),
+            KIND_LIST_FENCES => PartitionCommand::ListFences,
+            KIND_REMOVE_FENCE => PartitionCommand::RemoveFence { name: name("fence name", &mut reader)? },
+            rules::KIND => PartitionCommand::SetRules(HeldRules::decode(&mut reader)?),
+            KIND_REQUEST => PartitionCommand::Request(Request::decode(&mut reader)?),
+            KIND_SAVE_PAGE => PartitionCommand::SavePage(SavePage::decode(&mut reader)?),
+            KIND_MOVE_PAGE => PartitionCommand::MovePage(SavePage::decode(&mut reader)?),
             archive::KIND => PartitionCommand::Archive(ArchiveCommand::decode(&mut reader)?),
             kind @ (queues::KIND | queues::KIND_OF_TALLIES | queues::KIND_OF_REQUEUES) => {
                 PartitionCommand::Queue(QueueCommand::decode(kind, &mut reader)?)
@@ -446,12 +489,12 @@ impl AppendCommand {
         self.encode_fields(into);
     }
 
-    fn encode_fields(&self, into: &mut BytesMut) {
+    pub(super) fn encode_fields(&self, into: &mut BytesMut) {
         self.encode_conditions(into);
         batch::put_unstamped(&self.batch, into);
     }
 
-    pub(super) fn encode_conditions(&self, into: &mut BytesMut) {
+    fn encode_conditions(&self, into: &mut BytesMut) {
         let expected = if self.expected_offset.is_some() { FLAG_EXPECTED_OFFSET } else { 0 };
         let fenced = if self.fence.is_some() { FLAG_FENCE } else { 0 };
         into.put_u8(expected | fenced);
@@ -488,12 +531,12 @@ impl Fence {
         }
     }
 
-    fn encode(&self, into: &mut BytesMut) {
+    pub(super) fn encode(&self, into: &mut BytesMut) {
         into.put_u64_le(self.token);
         put_text(into, &self.name);
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Fence, DecodeError> {
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Fence, DecodeError> {
         Ok(Fence { token: reader.u64("fence token")?, name: name("fence name", reader)? })
     }
 }

@@ -1,90 +1,68 @@
-//! Puts an expected offset or a fence on an append whose own command has no place for them.
+//! Adds what the command of a Kafka producer's batch has no place for.
 //!
 //! ```text
-//! conditional  39 | flags u8 | [expected offset u64] | [token u64 | name] | a command of kind 10, 19 or 28 to the end
+//! conditional  39 | has fence u8 | [token u64 | name] | has hashes u8 | [length u32 | partitioner u8 | hashes, u32 each]
+//!                 | a command of kind 10 or 19 to the end
 //! ```
 
-use super::command::{AppendCommand, Fence, PartitionCommand};
-use super::session::SequenceCheck;
-use super::state::{peek, PartitionMachine};
-use super::{IdempotentCommand, TransactionCommand};
-use crate::codec::{ensure, DecodeError, Reader};
-use balsa_common::ids::Offset;
+use super::command::{Fence, PartitionCommand};
+use super::state::PartitionMachine;
+use super::TransactionCommand;
+use crate::codec::{ensure, put_bytes, put_option, DecodeError, Reader};
 use balsa_common::level::Level;
 use balsa_common::results::CommandResult;
-use balsa_group::machine::{Applied, EntryStamp, StateMachine};
+use balsa_group::machine::{Applied, EntryStamp};
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub const LEVEL_OF_CONDITIONS: Level = Level(7);
 pub(super) const KIND: u8 = 39;
 
-/// The result is that of `append`, or the rejection of a condition. A retry gets its first offset, whatever the conditions say.
+/// The result is that of `append`, or the rejection by the fence. A retry gets its first offset, whatever the fence says.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConditionalCommand {
-    pub expected_offset: Option<Offset>,
     pub fence: Option<Fence>,
-    /// An encoded `ProduceOn`, transactional `Produce`, or append with an idempotency key.
+    /// For a compressed batch in an indexed topic; see [`IndexRule::encode_key_hashes`](super::IndexRule::encode_key_hashes).
+    pub key_hashes: Option<Bytes>,
+    /// An encoded `ProduceOn` or transactional `Produce`.
     pub append: Bytes,
 }
 
 impl ConditionalCommand {
-    /// The conditions are encoded like those of an append.
-    fn conditions(&self) -> AppendCommand {
-        AppendCommand { expected_offset: self.expected_offset, fence: self.fence.clone(), batch: Bytes::new() }
-    }
-
     pub(super) fn encode(&self, into: &mut BytesMut) {
         into.put_u8(KIND);
-        self.conditions().encode_conditions(into);
+        put_option(into, self.fence.as_ref(), |into, fence| fence.encode(into));
+        put_option(into, self.key_hashes.as_ref(), |into, hashes| put_bytes(into, hashes));
         into.put_slice(&self.append);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<ConditionalCommand, DecodeError> {
-        let AppendCommand { expected_offset, fence, batch: append } = AppendCommand::decode(reader)?;
+        let fence = reader.option(Fence::decode)?;
+        let key_hashes = reader.option(|reader| reader.slice("hashes of keys"))?;
+        let append = reader.rest();
         // The first check bounds the recursion.
         let is_append = append.first() != Some(&KIND)
             && matches!(
                 PartitionCommand::decode(&append)?,
-                PartitionCommand::ProduceOn { .. }
-                    | PartitionCommand::Transaction(TransactionCommand::Produce { .. })
-                    | PartitionCommand::Idempotent(IdempotentCommand::Append(..))
+                PartitionCommand::ProduceOn { .. } | PartitionCommand::Transaction(TransactionCommand::Produce { .. })
             );
         ensure(is_append, || "conditions are on a command that takes none".into())?;
-        Ok(ConditionalCommand { expected_offset, fence, append })
+        Ok(ConditionalCommand { fence, key_hashes, append })
     }
 }
 
 impl PartitionMachine {
-    pub(super) fn apply_conditional(&mut self, place: EntryStamp, command: &ConditionalCommand) -> Applied {
-        let conditions = command.conditions();
+    pub(super) fn apply_conditional(&mut self, place: EntryStamp, outer: &ConditionalCommand, len: usize) -> Applied {
+        let inner = PartitionCommand::decode(&outer.append).expect("it was decoded with the outer command");
         // This precedes a complaint about the sequence, which a Kafka producer would answer by sending the batch again.
-        if let Some(rejection) = self.check_conditions(&conditions).err().filter(|_| !self.is_retry(&command.append)) {
+        let fenced = outer.fence.as_ref().and_then(|fence| self.check_fence(fence).err());
+        if let Some(rejection) = fenced.filter(|_| !self.is_retry(&inner)) {
             return CommandResult::Rejected(rejection).into();
         }
-        let applied = self.apply(place, &command.append);
-        if let (CommandResult::Appended { .. }, Some(fence)) = (applied.result, &command.fence) {
+        let applied = self.apply_decoded(place, &outer.append, inner, self.timestamp);
+        if let (CommandResult::Appended { .. }, Some(fence)) = (applied.result, &outer.fence) {
             self.raise(fence);
         }
-        Applied { batch_at: applied.batch_at.map(|at| at + conditions.batch_at() as u32), ..applied }
-    }
-
-    fn is_retry(&self, append: &Bytes) -> bool {
-        match PartitionCommand::decode(append) {
-            Ok(PartitionCommand::Idempotent(IdempotentCommand::Append(key, _))) => {
-                self.idempotency_keys.has_appended(key)
-            }
-            Ok(
-                PartitionCommand::ProduceOn { batch }
-                | PartitionCommand::Transaction(TransactionCommand::Produce { batch }),
-            ) => {
-                let Some((count, Some(producer))) = peek(&batch) else { return false };
-                matches!(
-                    self.producers.check_sequence(producer, count, self.timestamp, true),
-                    SequenceCheck::Repeated(_)
-                )
-            }
-            _ => false,
-        }
+        Applied { batch_at: applied.batch_at.map(|at| at + (len - outer.append.len()) as u32), ..applied }
     }
 }
 
@@ -92,19 +70,17 @@ impl PartitionMachine {
 mod tests {
     use super::*;
     use crate::partition::tests::{batch, Story};
-    use crate::partition::IdempotencyKey;
-    use balsa_common::ids::{LogIndex, ProducerId, Term, TimestampMs};
+    use balsa_common::ids::{LogIndex, Offset, ProducerId, Term, TimestampMs};
     use balsa_common::results::Rejection;
-    use balsa_group::machine::Command;
+    use balsa_group::machine::{Command, StateMachine};
 
-    fn conditional(expected: Option<u64>, token: Option<u64>, append: &PartitionCommand) -> PartitionCommand {
+    fn conditional(token: Option<u64>, append: &PartitionCommand) -> PartitionCommand {
         let fence = token.map(|token| Fence { name: "f".into(), token });
-        let command = ConditionalCommand { expected_offset: expected.map(Offset), fence, append: append.encode() };
-        PartitionCommand::Conditional(command)
+        PartitionCommand::Conditional(ConditionalCommand { fence, key_hashes: None, append: append.encode() })
     }
 
-    fn once(key: u8) -> PartitionCommand {
-        PartitionCommand::Idempotent(IdempotentCommand::Append(IdempotencyKey([key; 16]), batch(None, 2)))
+    fn plain() -> PartitionCommand {
+        PartitionCommand::ProduceOn { batch: batch(None, 2) }
     }
 
     fn appended(offset: u64) -> CommandResult {
@@ -113,17 +89,6 @@ mod tests {
 
     const REPEATED: CommandResult = CommandResult::Repeated { offset: Offset(0), count: 2 };
     const FENCED: CommandResult = CommandResult::Rejected(Rejection::Fenced { token: 5, highest: 6 });
-
-    #[test]
-    fn a_retry_gets_its_offset_although_its_own_append_has_moved_the_end() {
-        let mut story = Story::new();
-        assert_eq!(story.run(conditional(Some(0), Some(5), &once(1))), appended(0));
-        let wrong = Rejection::WrongExpectedOffset { expected: Offset(0), tail: Offset(2) };
-        assert_eq!(story.run(conditional(Some(0), Some(9), &once(2))), CommandResult::Rejected(wrong));
-        assert_eq!(story.run(conditional(Some(2), Some(6), &once(2))), appended(2), "the refusal changed nothing");
-        assert_eq!(story.run(conditional(Some(0), Some(5), &once(1))), REPEATED);
-        assert_eq!(story.run(conditional(None, Some(5), &once(3))), FENCED, "the retry did not lower the fence");
-    }
 
     #[test]
     fn a_fenced_producer_hears_that_whatever_its_sequence_or_epoch_is() {
@@ -137,7 +102,7 @@ mod tests {
                     }
                     false => PartitionCommand::ProduceOn { batch },
                 };
-                conditional(None, Some(5), &append)
+                conditional(Some(5), &append)
             };
             let mut story = Story::new();
             let begin = TransactionCommand::Begin { producer: ProducerId(7), epoch: 0, number: 1 };
@@ -151,9 +116,9 @@ mod tests {
 
     #[test]
     fn it_has_its_golden_bytes_and_says_where_its_batch_is() {
-        let (append, number) = (once(1), |number: u64| number.to_le_bytes());
-        let command = conditional(Some(0), Some(5), &append).encode();
-        assert_eq!(command, [&[39, 3][..], &number(0), &number(5), &[1, 0, b'f'], &append.encode()].concat());
+        let (append, number) = (plain(), |number: u64| number.to_le_bytes());
+        let command = conditional(Some(5), &append).encode();
+        assert_eq!(command, [&[39, 1][..], &number(5), &[1, 0, b'f', 0], &append.encode()].concat());
         assert_eq!(PartitionCommand::level_of(&command), Some(Level(7)));
         let place = EntryStamp { index: LogIndex(2), term: Term(1), timestamp: TimestampMs(1) };
         let at = Story::new().partition.apply(place, &command).batch_at.unwrap();
@@ -162,12 +127,9 @@ mod tests {
 
     #[test]
     fn conditions_on_any_other_command_are_malformed() {
-        let others = [PartitionCommand::TrimTo { offset: Offset(0) }, conditional(None, None, &once(1))];
+        let others = [PartitionCommand::TrimTo { offset: Offset(0) }, conditional(None, &plain())];
         for other in others {
-            assert_eq!(
-                Story::new().run(conditional(None, None, &other)),
-                CommandResult::Rejected(Rejection::Malformed)
-            );
+            assert_eq!(Story::new().run(conditional(None, &other)), CommandResult::Rejected(Rejection::Malformed));
         }
     }
 }

@@ -107,6 +107,10 @@ impl History for PartitionHistory {
         if rng.gen_bool(if partition.idempotency_keys.is_empty() { 0.005 } else { 0.2 }) {
             return super::idempotency::tests::random_command(rng).encode();
         }
+        let has_sections = partition.form == crate::form::Form::Sections;
+        if has_sections && rng.gen_bool(if partition.rules.is_some() { 0.3 } else { 0.02 }) {
+            return super::requests::tests::random_command(rng, partition).encode();
+        }
         any_command(rng, &self.0)
     }
 

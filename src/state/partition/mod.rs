@@ -9,9 +9,13 @@
 //! - [`session`]: deduplicates retries.
 //! - `expired_sessions`: how far named sessions got before they expired.
 //! - `producers`: deduplicates the retries of Kafka's idempotent producers, which open no session.
-//! - `idempotency`: the same by a key, for HTTP requests.
-//! - `conditional`: an expected offset or a fence for those two.
-//! - [`state`]: applies commands.
+//! - `idempotency`: the same by a key, for dead letters, and for HTTP below feature level 7.
+//! - `requests`: the same for requests with an id, which may have a condition on a key.
+//! - `conditional`: a fence for Kafka's producers.
+//! - `rules`: what the topic's settings demand of appends and trims.
+//! - `written_keys`: whether a lookup by key is still current.
+//! - `fences`: raises, lists and removes fences.
+//! - [`state`]: the state, with its sessions and trims; `dispatch`: applies commands.
 //! - `bound`: the limits at which it rejects one.
 //! - `compaction`: which entries hold the compacted records.
 //! - `transactions`: which are open, and which were aborted.
@@ -28,19 +32,24 @@ mod bound;
 pub mod command;
 mod compaction;
 mod conditional;
+mod dispatch;
 mod expired_sessions;
+mod fences;
 mod idempotency;
 pub(crate) mod jumps;
 mod mirror;
 mod producers;
 mod proposals;
 mod queues;
+mod requests;
+mod rules;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub mod state;
 mod timestamp_types;
 mod transactions;
 mod versioned;
+mod written_keys;
 
 #[cfg(test)]
 mod histories;
@@ -59,7 +68,7 @@ pub use conditional::{ConditionalCommand, LEVEL_OF_CONDITIONS};
 pub use idempotency::{Claim, IdempotencyKey, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
 pub use jumps::Jumps;
 pub use mirror::{
-    Guards, LastBatch, Mirror, MirrorCommand, MirrorPhase, MirrorReport, MirrorSource, MirroredBatch, SessionNames,
+    GuardSource, Guards, LastBatch, Mirror, MirrorCommand, MirrorPhase, MirrorReport, MirrorSource, MirroredBatch,
     LEVEL_OF_GUARDS, LEVEL_OF_MIRRORS, MIRROR_TEXT_BYTES_MAX,
 };
 pub use queues::{
@@ -67,6 +76,11 @@ pub use queues::{
     RecordSizes, RecordState, Run, Settled, Settlement, Span, Tally, Unaccepted, LEVEL_OF_QUEUES, LEVEL_OF_REQUEUES,
     LEVEL_OF_TALLIES, RANGES_MAX,
 };
+pub use requests::{
+    Action, Effect, KeyLookup, Outcome, OutcomePage, OutcomePages, Request, RequestId, SavePage, Saved, Verdict,
+    LEVEL_OF_REQUESTS,
+};
+pub use rules::{HeldRules, IndexRule, Rules, LEVEL_OF_RULES};
 pub use session::SEQUENCE_MODULUS;
 pub use state::{PartitionMachine, PartitionSettings, PartitionView};
 pub use timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};

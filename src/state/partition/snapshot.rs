@@ -11,11 +11,14 @@ use super::jumps::{Jump, JUMPS_MAX};
 use super::mirror::{self, Mirror};
 use super::producers::{Producer, Recent, RECENT_MAX};
 use super::queues::{self, Queues};
+use super::requests::{self, Outcomes};
+use super::rules::{self, HeldRules};
 use super::session::{Remembered, Session, EPOCH_MAX, SEQUENCE_MODULUS};
 use super::state::{PartitionMachine, PartitionSettings};
 use super::timestamp_types::{self, TimestampTypes};
 use super::transactions::{self, Transactions};
 use super::versioned;
+use super::written_keys::{self, WrittenKeys};
 use crate::codec::{ensure, put_numbers, put_text, text_len, DecodeError, Reader};
 use crate::form::Form;
 use crate::sections::{has_sections, Section, Sections};
@@ -81,6 +84,9 @@ impl PartitionMachine {
         Section::new(15, INPUT_DIGESTS_LEN_MAX, Self::encode_input_digests, Self::decode_input_digests),
         Section::new(16, expired_sessions::LEN_MAX, Self::encode_expired_sessions, Self::decode_expired_sessions),
         Section::new(18, QUEUES_MAX, Self::encode_queue_defaults, Self::decode_queue_defaults),
+        Section::new(19, requests::LEN_MAX, Self::encode_outcomes, Self::decode_outcomes),
+        Section::new(20, rules::LEN_MAX, Self::encode_rules, Self::decode_rules),
+        Section::new(21, written_keys::LEN_MAX, Self::encode_written_keys, Self::decode_written_keys),
     ]);
 
     pub(crate) fn encode(&self, into: &mut BytesMut) {
@@ -414,6 +420,33 @@ impl PartitionMachine {
     pub(super) fn decode_idempotency_keys(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         self.idempotency_keys = IdempotencyKeys::decode(reader, self.timestamp, self.tail)?;
         Ok(())
+    }
+
+    fn encode_outcomes(&self, into: &mut BytesMut) {
+        self.outcomes.encode(into);
+    }
+
+    fn decode_outcomes(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.outcomes = Outcomes::decode(reader, self.timestamp, self.tail)?;
+        Ok(())
+    }
+
+    fn encode_rules(&self, into: &mut BytesMut) {
+        self.rules.iter().for_each(|it| it.encode(into));
+    }
+
+    fn decode_rules(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.rules = Some(Arc::new(HeldRules::decode(reader)?));
+        Ok(())
+    }
+
+    fn encode_written_keys(&self, into: &mut BytesMut) {
+        self.written_keys.encode(into);
+    }
+
+    fn decode_written_keys(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.written_keys = WrittenKeys::decode(reader, self.tail)?;
+        ensure(self.index_rule().is_some(), || "keys are tracked without an index".into())
     }
 
     pub(super) fn encode_mirror(&self, into: &mut BytesMut) {

@@ -11,24 +11,25 @@
 
 use super::archive::Archive;
 use super::bound::Bound;
-use super::command::{AppendCommand, Fence, PartitionCommand, INPUT_DIGEST_LEN, PRODUCED_AT};
+use super::command::{AppendCommand, PartitionCommand};
 use super::compaction::Compaction;
 use super::expired_sessions::ExpiredSessions;
-use super::idempotency::{self, IdempotencyKeys, IdempotentCommand};
+use super::idempotency::IdempotencyKeys;
 use super::jumps::{Jump, Jumps};
 use super::mirror::Mirror;
 use super::producers::{Producer, Producers};
 use super::queues::Queues;
+use super::requests::{OutcomePages, Outcomes};
+use super::rules::HeldRules;
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
 use super::timestamp_types::TimestampTypes;
 use super::transactions::Transactions;
+use super::written_keys::WrittenKeys;
 use crate::form::Form;
 use balsa_batch::{self as batch, BatchProducer};
 use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
 use balsa_common::level::Level;
-use balsa_common::limits::{
-    BATCH_RECORDS_MAX, FENCES_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS, UNNAMED_SESSIONS_RESERVED,
-};
+use balsa_common::limits::{BATCH_RECORDS_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS};
 use balsa_common::results::{CommandResult, Rejection};
 use balsa_group::machine::{Applied, EntryStamp, StateMachine};
 use balsa_storage::segments::Needed;
@@ -90,6 +91,9 @@ pub struct PartitionView {
     pub mirror: Option<Arc<Mirror>>,
     /// `None` while no object is listed.
     pub archive: Option<Arc<Archive>>,
+    /// `None` while it has the default ones.
+    pub rules: Option<Arc<HeldRules>>,
+    pub outcomes: OutcomePages,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -120,6 +124,10 @@ pub struct PartitionMachine {
     /// Invariant: `None` if there is `compaction`.
     pub(super) archive: Option<Arc<Archive>>,
     pub(super) idempotency_keys: IdempotencyKeys,
+    pub(super) outcomes: Outcomes,
+    pub(super) rules: Option<Arc<HeldRules>>,
+    /// Invariant: empty unless the rules have an index.
+    pub(super) written_keys: WrittenKeys,
 }
 
 /// The approximate sizes of a producer and of a session in a snapshot.
@@ -162,6 +170,9 @@ impl PartitionMachine {
             mirror: None,
             archive: None,
             idempotency_keys: IdempotencyKeys::default(),
+            outcomes: Outcomes::default(),
+            rules: None,
+            written_keys: WrittenKeys::default(),
         }
     }
 
@@ -177,7 +188,11 @@ impl PartitionMachine {
         self.timestamp.0.saturating_sub(session.used.0) >= expiry_ms
     }
 
-    fn append(&mut self, append: &AppendCommand, input_digest: Option<u64>) -> Result<CommandResult, Rejection> {
+    pub(super) fn append(
+        &mut self,
+        append: &AppendCommand,
+        input_digest: Option<u64>,
+    ) -> Result<CommandResult, Rejection> {
         let (count, producer) = peek(&append.batch).ok_or(Rejection::Malformed)?;
         if let Some(batch) = producer {
             match self.check_sequence(batch, count) {
@@ -244,7 +259,7 @@ impl PartitionMachine {
         }
     }
 
-    fn check_sequence(&self, batch: BatchProducer, count: u32) -> SequenceCheck {
+    pub(super) fn check_sequence(&self, batch: BatchProducer, count: u32) -> SequenceCheck {
         match self.open_session(batch.id) {
             Some(session) => session.check_sequence(batch, count),
             None => SequenceCheck::Refused(Rejection::SessionUnknown { producer: batch.id.0 }),
@@ -267,31 +282,13 @@ impl PartitionMachine {
         }
     }
 
-    /// A new fence counts against the limit. An existing fence rejects lower tokens.
-    fn check_fence(&self, fence: &Fence) -> Result<(), Rejection> {
-        match self.fences.get(&fence.name) {
-            Some(&highest) if fence.token < highest => Err(Rejection::Fenced { token: fence.token, highest }),
-            Some(_) => Ok(()),
-            None if self.fences.len() >= FENCES_MAX => Err(Bound::Fences.reached(FENCES_MAX as u64)),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn raise(&mut self, fence: &Fence) {
-        match self.fences.get_mut(&fence.name) {
-            Some(token) => *token = fence.token,
-            None => drop(self.fences.insert(fence.name.clone(), fence.token)),
-        }
-    }
-
-    fn raise_fence(&mut self, fence: &Fence) -> Result<CommandResult, Rejection> {
-        self.check_fence(fence)?;
-        self.raise(fence);
-        Ok(CommandResult::Done { value: fence.token, extra: self.tail.0 })
-    }
-
     /// It succeeds beyond the limit while fewer than `reserved` sessions have no name.
-    fn open(&mut self, index: LogIndex, name: Option<Arc<str>>, reserved: usize) -> Result<CommandResult, Rejection> {
+    pub(super) fn open(
+        &mut self,
+        index: LogIndex,
+        name: Option<Arc<str>>,
+        reserved: usize,
+    ) -> Result<CommandResult, Rejection> {
         self.clear_expired();
         let is_full = self.sessions.len() >= SESSIONS_MAX && self.sessions.len() - self.names.len() >= reserved;
         let known = name.as_ref().and_then(|name| self.names.get(name).copied());
@@ -342,7 +339,7 @@ impl PartitionMachine {
         Ok(self.last_producer)
     }
 
-    fn close(&mut self, producer: ProducerId, epoch: u16) -> Result<CommandResult, Rejection> {
+    pub(super) fn close(&mut self, producer: ProducerId, epoch: u16) -> Result<CommandResult, Rejection> {
         let unknown = Rejection::SessionUnknown { producer: producer.0 };
         let session = self.open_session(producer).ok_or(unknown)?;
         if epoch < session.epoch {
@@ -356,19 +353,19 @@ impl PartitionMachine {
         Ok(CommandResult::Done { value: producer.0, extra })
     }
 
-    fn close_trimmed(&mut self) -> CommandResult {
+    pub(super) fn close_trimmed(&mut self) -> CommandResult {
         self.sessions.retain(|_, session| session.name.is_none() || session.tail > self.start);
         self.names.retain(|_, producer| self.sessions.contains_key(producer));
         self.expired_sessions.forget_trimmed(self.start);
         CommandResult::Done { value: self.start.0, extra: 0 }
     }
 
-    fn query(&self, producer: ProducerId) -> Result<CommandResult, Rejection> {
+    pub(super) fn query(&self, producer: ProducerId) -> Result<CommandResult, Rejection> {
         let session = self.open_session(producer).ok_or(Rejection::SessionUnknown { producer: producer.0 })?;
         Ok(CommandResult::Done { value: session.tail.0, extra: session.records })
     }
 
-    fn query_input(&self, producer: ProducerId) -> Result<CommandResult, Rejection> {
+    pub(super) fn query_input(&self, producer: ProducerId) -> Result<CommandResult, Rejection> {
         let session = self.open_session(producer).ok_or(Rejection::SessionUnknown { producer: producer.0 })?;
         let (value, extra) = session.input_digest.map_or((0, 0), |digest| (digest, session.records));
         Ok(CommandResult::Done { value, extra })
@@ -414,19 +411,20 @@ impl PartitionMachine {
         }
     }
 
-    fn trim_for_retention(&mut self, as_of: Revision, offset: Offset) -> Result<CommandResult, Rejection> {
+    pub(super) fn trim_for_retention(&mut self, as_of: Revision, offset: Offset) -> Result<CommandResult, Rejection> {
         self.check_settings(as_of)?;
         self.trim_to(offset)
     }
 
     /// Records a clock jump. `before` is the log time of the previous entry. Another leader may have recorded the same
     /// jump.
-    fn jump(&mut self, before: TimestampMs, from: TimestampMs) -> CommandResult {
+    pub(super) fn jump(&mut self, before: TimestampMs, from: TimestampMs) -> CommandResult {
         let (now, by) = (self.timestamp, self.timestamp.0.saturating_sub(before.max(from).0));
         if by > 0 {
             let later = |used: TimestampMs| TimestampMs(used.0.saturating_add(by)).min(now);
             self.sessions.values_mut().for_each(|session| session.used = later(session.used));
             self.idempotency_keys.postpone(later);
+            self.outcomes.postpone(later);
             let mut producers = Producers::default();
             for (id, producer, is_remembered) in self.producers.iter() {
                 let producer = Producer { used: later(producer.used), ..producer.clone() };
@@ -441,7 +439,7 @@ impl PartitionMachine {
         CommandResult::Done { value: by, extra: 0 }
     }
 
-    fn taken_over(
+    pub(super) fn taken_over(
         &mut self,
         EntryStamp { index, term, .. }: EntryStamp,
         leap: u64,
@@ -508,76 +506,10 @@ impl StateMachine for PartitionMachine {
         let before = self.timestamp;
         // Leaders never assign decreasing timestamps. If one did, the maximum would keep expired sessions expired.
         self.timestamp = self.timestamp.max(place.timestamp);
-        let (decoded, mut batch_at) = (PartitionCommand::decode(command), None);
-        if let Some(result) = decoded.as_ref().ok().and_then(|decoded| self.result_if_read_only(decoded)) {
-            return result.into();
+        match PartitionCommand::decode(command) {
+            Ok(decoded) => self.apply_by_rules(place, command, decoded, before),
+            Err(_) => CommandResult::Rejected(Rejection::Malformed).into(),
         }
-        let decided = match decoded {
-            Err(_) => Err(Rejection::Malformed),
-            Ok(PartitionCommand::Append(append)) => {
-                batch_at = Some(append.batch_at() as u32);
-                self.append(&append, None)
-            }
-            Ok(PartitionCommand::AppendInput { input_digest, append }) => {
-                batch_at = Some((INPUT_DIGEST_LEN + append.batch_at()) as u32);
-                self.append(&append, Some(input_digest))
-            }
-            Ok(PartitionCommand::QueryInput { producer }) => self.query_input(producer),
-            Ok(PartitionCommand::OpenSession { name }) => self.open(place.index, name, 0),
-            Ok(PartitionCommand::OpenUnnamedSession) => self.open(place.index, None, UNNAMED_SESSIONS_RESERVED),
-            Ok(PartitionCommand::CloseSession { producer, epoch }) => self.close(producer, epoch),
-            Ok(PartitionCommand::CloseTrimmedSessions) => Ok(self.close_trimmed()),
-            Ok(PartitionCommand::QuerySession { producer }) => self.query(producer),
-            Ok(PartitionCommand::RaiseFence(fence)) => self.raise_fence(&fence),
-            Ok(PartitionCommand::TrimTo { offset }) => self.trim_to(offset),
-            Ok(PartitionCommand::HoldSettings { as_of }) => Ok(self.hold_settings(as_of)),
-            Ok(PartitionCommand::LetGo { as_of, offset }) => self.trim_for_retention(as_of, offset),
-            Ok(PartitionCommand::TakenOver { leap }) => self.taken_over(place, leap),
-            Ok(PartitionCommand::Compaction(decoded)) => self.compact(place.index, decoded, command),
-            Ok(PartitionCommand::Transaction(decoded)) => {
-                batch_at = decoded.batch_at();
-                self.transact(place.index, decoded)
-            }
-            Ok(PartitionCommand::Queue(decoded)) => match self.change_queue(decoded) {
-                Ok((result, answer)) => return Applied { result, batch_at: None, answer },
-                Err(rejection) => Err(rejection),
-            },
-            Ok(PartitionCommand::Idempotent(decoded)) => {
-                batch_at = matches!(decoded, IdempotentCommand::Append(..)).then_some(idempotency::BATCH_AT);
-                self.apply_idempotent(decoded)
-            }
-            Ok(PartitionCommand::Conditional(decoded)) => return self.apply_conditional(place, &decoded),
-            Ok(PartitionCommand::Mirror(decoded)) => {
-                batch_at = decoded.batch().map(|batch| (command.len() - batch.len()) as u32);
-                self.apply_mirrored(place.index, decoded)
-            }
-            Ok(PartitionCommand::Archive(decoded)) => self.change_archive(place, decoded),
-            Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
-            Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
-                let types = self.timestamp_types.get_or_insert_with(|| Arc::new(TimestampTypes::all(was_log_time)));
-                let switched = Arc::make_mut(types).switch(as_of, has_log_time, self.start..self.tail);
-                switched.map(|()| CommandResult::Done { value: self.tail.0, extra: 0 })
-            }
-            Ok(PartitionCommand::Produce { batch }) => {
-                batch_at = Some(PRODUCED_AT as u32);
-                self.produce(&batch, false)
-            }
-            Ok(PartitionCommand::ProduceOn { batch }) => {
-                batch_at = Some(PRODUCED_AT as u32);
-                self.check_outside_transaction(&batch).and_then(|()| self.produce(&batch, true))
-            }
-        };
-        if decided.is_ok() {
-            self.idempotency_keys.expire(self.timestamp);
-        }
-        if let (Some(at), Ok(CommandResult::Appended { .. })) = (batch_at, &decided) {
-            let bytes = command.len() as u64 - u64::from(at);
-            self.measure_for_queues(bytes);
-            if let Some(compaction) = self.compaction.as_mut().map(Arc::make_mut) {
-                compaction.appended_bytes = compaction.appended_bytes.saturating_add(bytes);
-            }
-        }
-        Applied { batch_at, ..decided.unwrap_or_else(CommandResult::Rejected).into() }
     }
 
     fn level_of_snapshot(snapshot: &Bytes) -> Level {
@@ -590,7 +522,8 @@ impl StateMachine for PartitionMachine {
 
     fn needed(&self) -> Needed {
         let local = self.archive.as_ref().and_then(|archive| archive.needed(self.start));
-        self.compaction.as_ref().map(|compaction| compaction.needed()).or(local).unwrap_or(self.start.into())
+        let records = self.compaction.as_ref().map(|compaction| compaction.needed()).or(local);
+        OutcomePages::keep(self.outcomes.pages(), records.unwrap_or(self.start.into()))
     }
 
     fn readable_from(&self, stored: Offset) -> Offset {
@@ -616,7 +549,8 @@ impl StateMachine for PartitionMachine {
         let queues = self.queues.as_ref().map_or(0, |queues| queues.snapshot_bytes());
         let producers = self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES;
         let expired = self.expired_sessions.snapshot_bytes();
-        queues + transactions + producers + expired + pieces + self.idempotency_keys.snapshot_bytes()
+        let retries = self.idempotency_keys.snapshot_bytes() + self.outcomes.snapshot_bytes();
+        queues + transactions + producers + expired + pieces + retries + self.written_keys.snapshot_bytes()
     }
 
     fn has_readers(&self) -> bool {
@@ -651,6 +585,8 @@ impl StateMachine for PartitionMachine {
             queues: self.queues.clone(),
             mirror: self.mirror.clone(),
             archive: self.archive.clone(),
+            rules: self.rules.clone(),
+            outcomes: self.outcomes.view(),
         }
     }
 }

@@ -27,16 +27,17 @@ fn fill(cluster: &Cluster) {
 }
 
 fn assert_guarded(cluster: &Cluster, topic: &str) {
-    let before = done(cluster, &format!("read {topic}"));
+    let read = || [1, 0].map(|partition| done(cluster, &format!("read {topic} -p {partition}"))).concat();
+    let before = read();
     import(cluster, topic, 100);
     post(cluster, topic);
     for partition in [1, 0] {
         let stale = run(cluster, &format!("append {topic} stale --fence nightly=6 -p {partition}"));
         assert_eq!(stale.status.code(), Some(4), "{topic}/{partition}: {}", said(&stale));
     }
-    assert_eq!(done(cluster, &format!("read {topic}")), before);
+    assert_eq!(read(), before);
     import(cluster, topic, 101);
-    assert_eq!(done(cluster, &format!("read {topic}")), before + "line 100\n");
+    assert_eq!(read(), before + "line 100\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -222,7 +222,7 @@ async fn a_condition_is_checked_once_and_a_retry_gets_its_first_offset() {
     let (status, refusal) = post(other, first, &key("b"), "second");
     assert_eq!((status, &refusal["end_offset"], &refusal["outcome"]), (412, &json!(1), &json!("did_not_happen")));
     assert_eq!(post(other, "partition=1&expected_offset=1", "", "without a key").0, 400);
-    assert_eq!(post(other, "partition=1&expected_offset=1&fence=nightly=6", &key("b"), "second").0, 200);
+    assert_eq!(post(other, "partition=1&expected_offset=1&fence=nightly=6", &key("b2"), "second").0, 200);
     let (status, retry) = post(other, first, &key("a"), "first");
     assert_eq!((status, &retry["repeated"], &retry["records"][0]["offset"]), (200, &json!(true), &json!(0)));
 

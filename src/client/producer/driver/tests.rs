@@ -75,6 +75,7 @@ impl Bench {
             topic: "t".into(),
             options,
             batch_bytes_max: 1_000,
+            partitioner: Default::default(),
             lanes: vec![Mutex::default(), Mutex::default()],
             room: Semaphore::new(0),
             unresolved: AtomicU64::new(0),

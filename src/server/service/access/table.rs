@@ -90,6 +90,29 @@ pub const TABLE: &[Row] = &[
         ],
     ),
     row(REST, "read topic", &["/balsa.v1.Log/Read", "/balsa.v1.Records/ReadRecords", "Fetch", "DescribeProducers", "/topics/{topic}/records"]),
+    row(REST, "read topic", &["/balsa.v1.Records/ReadKey", "/balsa.internal.Indexes/FindKey", "/topics/{topic}/keys/{*key}"]),
+    row(
+        REST,
+        "write topic; a refusal shows the key's version",
+        &[
+            "/balsa.v1.Records/AppendToKey",
+            "/balsa.internal.Indexes/FindSaved",
+            "PUT and DELETE /topics/{topic}/keys/{*key}",
+            "PUT /topics/{topic}/fences/{*name}",
+        ],
+    ),
+    row(
+        REST,
+        "describe topic",
+        &[
+            "/balsa.v1.Topics/DescribeIndex",
+            "/balsa.v1.Log/ListFences",
+            "/balsa.internal.Indexes/IndexProgress",
+            "/topics/{topic}",
+            "/topics/{topic}/fences",
+        ],
+    ),
+    row(REST, "alter topic", &["/balsa.v1.Log/RemoveFence", "DELETE /topics/{topic}/fences/{*name}"]),
     row(
         REST,
         "write topic",

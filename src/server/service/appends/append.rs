@@ -38,7 +38,9 @@ pub struct Acknowledgement {
     pub leader: Option<Leader>,
 }
 
-fn fence((name, token): (String, u64)) -> Result<Fence, Cause> {
+/// # Errors
+/// If the name is empty or too long.
+pub fn fence_of((name, token): (String, u64)) -> Result<Fence, Cause> {
     check_name("a fencing token's name", &name)?;
     Ok(Fence { name: name.into(), token })
 }
@@ -60,7 +62,8 @@ fn command(
 ) -> Result<Bytes, Cause> {
     target.check_batch(&batch)?;
     let AppendConditions { expected_offset, fence: fenced } = conditions;
-    let append = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch };
+    let append = AppendCommand { expected_offset, fence: fenced.map(fence_of).transpose()?, batch };
+    target.check_fence(append.fence.as_ref())?;
     let command = match input_digest {
         Some(input_digest) => PartitionCommand::AppendInput { input_digest, append },
         None => PartitionCommand::Append(append),
@@ -84,7 +87,8 @@ pub(super) fn commands(
         let what = if expected_offset.is_some() { "an expected offset" } else { "an input digest" };
         return Err(Cause::Invalid(format!("{what} requires exactly one batch; the request has {count}")));
     }
-    let mut command = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch: Bytes::new() };
+    let mut command = AppendCommand { expected_offset, fence: fenced.map(fence_of).transpose()?, batch: Bytes::new() };
+    target.check_fence(command.fence.as_ref())?;
     let mut builder = CommandsBuilder::default();
     builder.reserve(count, count * command.batch_at() + batches.len());
     let checked = batch::split(&batches).try_for_each(|batch| {
@@ -154,7 +158,7 @@ impl Appends<'_> {
     /// As for an append.
     pub async fn raise_fence(self, target: &Target, raised: (String, u64)) -> Result<Acknowledgement, ServiceError> {
         self.service.access().permit_at(Operation::Write, target)?;
-        let fence = fence(raised).map_err(|cause| self.service.error_at(target, cause))?;
+        let fence = fence_of(raised).map_err(|cause| self.service.error_at(target, cause))?;
         self.inherit_fence(target, &fence.name).await?;
         self.acknowledged(target, PartitionCommand::RaiseFence(fence).encode()).await
     }

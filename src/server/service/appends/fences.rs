@@ -1,4 +1,4 @@
-//! Fences and expected offsets on the appends of Kafka's producers and of HTTP.
+//! The fences of a whole topic.
 //!
 //! A partition that was added to a topic takes each fence from the first partition, before it first uses that name.
 //!
@@ -12,8 +12,9 @@ use balsa_common::results::Rejection;
 use balsa_state::catalog::inherits_fences;
 use balsa_state::partition::{ConditionalCommand, Fence, PartitionCommand, LEVEL_OF_CONDITIONS};
 use bytes::Bytes;
-use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Beyond that, this node forgets them all, and asks the partitions again.
 const REMEMBERED_MAX: usize = 65_536;
@@ -33,29 +34,76 @@ impl InheritedFences {
 pub struct Conditions {
     pub expected_offset: Option<Offset>,
     pub fence: Option<Fence>,
+    pub key: Option<super::KeyCondition>,
 }
 
 impl Appends<'_> {
-    /// Puts the conditions, if there are any, on an encoded append that has no place for them.
+    /// Each name with the highest token that one of the topic's partitions has seen.
+    ///
+    /// # Errors
+    /// If a partition is unavailable.
+    pub async fn list_fences(self, topic: &str) -> Result<BTreeMap<Arc<str>, u64>, ServiceError> {
+        let mut all = BTreeMap::<Arc<str>, u64>::new();
+        for number in self.partitions_now(Operation::Describe, topic).await? {
+            let target = self.service.target_for(Operation::Describe, topic, number).await?;
+            let listed =
+                self.service.replicate(&target.to_string(), target.group(), PartitionCommand::list_fences()).await?;
+            for Fence { name, token } in listed.reply {
+                all.entry(name).and_modify(|highest| *highest = token.max(*highest)).or_insert(token);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns whether a partition had the fence. The first goes first, or another could take the fence from it again.
+    ///
+    /// # Errors
+    /// If a partition is unavailable. Earlier ones may have lost the fence, so the call should be repeated.
+    pub async fn remove_fence(self, topic: &str, name: &str) -> Result<bool, ServiceError> {
+        let partitions = self.partitions_now(Operation::Alter, topic).await?;
+        super::append::check_name("a fencing token's name", name)?;
+        let removal = async {
+            let mut was_there = false;
+            for number in partitions {
+                let target = self.service.target_for(Operation::Alter, topic, number).await?;
+                let removed =
+                    self.acknowledged(&target, PartitionCommand::RemoveFence { name: name.into() }.encode()).await;
+                let removed = removed.map_err(|error| match was_there {
+                    true => Cause::Unknown { what: target.to_string(), reason: error.to_string(), missing: Vec::new() }
+                        .into(),
+                    false => error,
+                })?;
+                was_there |= removed.receipt.offset > Offset::ZERO;
+            }
+            Ok::<_, ServiceError>(was_there)
+        };
+        self.service.access().audited(format!("remove fence {name:?} of topic {topic}"), removal).await
+    }
+
+    async fn partitions_now(self, operation: Operation, topic: &str) -> Result<Range<u32>, ServiceError> {
+        self.service.target_for(operation, topic, 0).await?;
+        self.service.newest_catalog().await?;
+        Ok(0..self.service.target_for(operation, topic, 0).await?.topic_partitions())
+    }
+
+    /// Adds a fence and the hashes of compressed keys, if there are any, to the command of a Kafka producer's batch.
     pub(super) async fn on_conditions(
         self,
         target: &Target,
-        Conditions { expected_offset, fence }: Conditions,
-        append: Bytes,
+        command: ConditionalCommand,
     ) -> Result<Bytes, ServiceError> {
-        if expected_offset.is_none() && fence.is_none() {
-            return Ok(append);
+        target.check_fence(command.fence.as_ref())?;
+        if command.fence.is_none() && command.key_hashes.is_none() {
+            return Ok(command.append);
         }
         if !self.router.catalog().supports(LEVEL_OF_CONDITIONS) {
-            let why = format!(
-                "a fence or an expected offset needs feature level {LEVEL_OF_CONDITIONS} here; finish the upgrade"
-            );
+            let why = format!("a fence needs feature level {LEVEL_OF_CONDITIONS} here; finish the upgrade");
             return Err(Cause::Invalid(why).into());
         }
-        if let Some(fence) = &fence {
+        if let Some(fence) = &command.fence {
             self.inherit_fence(target, &fence.name).await?;
         }
-        Ok(PartitionCommand::Conditional(ConditionalCommand { expected_offset, fence, append }).encode())
+        Ok(PartitionCommand::Conditional(command).encode())
     }
 
     /// Precedes every use of a fence.

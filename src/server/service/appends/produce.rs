@@ -5,7 +5,7 @@
 //! would be resent out of order. Only the leader accepts batches. Forwarding would be just as safe, but the producer
 //! would never learn the leader.
 
-use super::{Appends, Conditions};
+use super::Appends;
 use crate::budget::{resource, Budget};
 use crate::router::RouteError;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
@@ -17,7 +17,7 @@ use balsa_common::limits::SMALL_BYTES_MAX;
 use balsa_group::driver::{Append, CommandError, Waiter};
 use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
 use balsa_state::catalog::{CatalogCommand, DECOMPRESSED_BYTES_MAX};
-use balsa_state::partition::{Fence, PartitionCommand, TransactionCommand};
+use balsa_state::partition::{ConditionalCommand, Fence, PartitionCommand, TransactionCommand};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -123,12 +123,19 @@ impl Appends<'_> {
         } else {
             None
         };
+        let key_hashes = match target.rules.index.filter(|_| batch::is_packed(&batch)) {
+            Some(index) => {
+                let packed = batch.clone();
+                Some(self.service.compute_large(move || index.encode_key_hashes(&packed)).await??)
+            }
+            None => None,
+        };
         let command = match batch::is_transactional(&batch) {
             true => PartitionCommand::Transaction(TransactionCommand::Produce { batch }),
             false => PartitionCommand::ProduceOn { batch },
         };
-        let conditions = Conditions { expected_offset: None, fence };
-        let command = self.on_conditions(target, conditions, command.encode()).await.map_err(|error| error.cause)?;
+        let command = ConditionalCommand { fence, key_hashes, append: command.encode() };
+        let command = self.on_conditions(target, command).await.map_err(|error| error.cause)?;
         let room = match turn {
             Some(turn) => turn,
             None => self.state.produced.of(target.group()).take(self.service.account(), command.len()).await?,

@@ -7,7 +7,7 @@ use super::Appends;
 use crate::router::Leader;
 use crate::service::{Acknowledgement, AppendRequest, Cause, ReadAnswer, ServiceError, Target};
 use balsa_batch::{self as batch, BatchBuilder, BatchError, Record, RecordRef};
-use balsa_client::{partition_of_key, AppendConditions};
+use balsa_client::AppendConditions;
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, ProducerId, TimestampMs};
 use balsa_common::limits::BATCH_BYTES_MAX;
@@ -60,7 +60,7 @@ impl Appends<'_> {
                 let first = self.service.target_for(Operation::Write, &topic, 0).await?;
                 let partitions = first.topic_partitions();
                 let tied = conditions.expected_offset.is_some() || conditions.fence.is_some() || session.is_some();
-                match partition_of_keys(&batch, partitions)? {
+                match partition_of_keys(&batch, &first)? {
                     Some(partition) => partition,
                     None if tied && partitions > 1 => {
                         let what =
@@ -142,10 +142,10 @@ pub(super) fn batch_of(
 }
 
 /// The partition that a batch's keys belong to; `None` if it has no keys.
-fn partition_of_keys(batch: &Bytes, partitions: u32) -> Result<Option<u32>, Cause> {
+fn partition_of_keys(batch: &Bytes, of: &Target) -> Result<Option<u32>, Cause> {
     let mut chosen = None;
     for key in batch::records(batch).filter_map(|record| record.key) {
-        let its = partition_of_key(&key, partitions);
+        let its = of.partition_of(&key);
         let first = *chosen.get_or_insert(its);
         if first != its {
             return Err(Cause::Invalid(format!(

@@ -38,8 +38,8 @@ impl Mirrors<'_> {
         if batches.is_empty() {
             return Ok(Vec::new());
         }
-        let sessions = self.look_at(target, PartitionMachine::session_names).await?;
-        let all = batches.iter().map(|read| Guards::of_append(read, &sessions));
+        let source = self.look_at(target, PartitionMachine::guard_source).await?;
+        let all = batches.iter().map(|read| Guards::of_append(read, &source));
         Ok(all.map(|guards| if guards.is_empty() { Bytes::new() } else { guards.encode() }).collect())
     }
 
@@ -53,8 +53,25 @@ impl Mirrors<'_> {
     pub async fn store_guards(self, target: &Target, guards: &Bytes) -> Result<(), ServiceError> {
         self.permit(&target.topic.name)?;
         check_level(&self.router.catalog())?;
-        let guards = Guards::decode(guards).map_err(|error| Cause::Invalid(error.to_string()))?;
-        self.commit(target, vec![MirrorCommand::Guard(guards)]).await.map(drop)
+        let mut guards = Guards::decode(guards).map_err(|error| Cause::Invalid(error.to_string()))?;
+        let appends = self.service.appends();
+        let pages = appends.pages_with_room(target, false).await?;
+        // In the state, an outcome would hide a later one of its session that is in a page.
+        let keys = Vec::from_iter(guards.outcomes.iter().map(|outcome| outcome.id.key));
+        let saved = appends.find_in_pages(target, &pages, &keys).await?;
+        guards.outcomes.retain(|it| saved.get(&it.id.key).is_none_or(|known| known.id.sequence < it.id.sequence));
+        self.commit(target, vec![MirrorCommand::Guard { guards, pages: pages.saved }]).await.map(drop)
+    }
+
+    /// The first page of outcomes with this number or a higher one, and its number.
+    ///
+    /// # Errors
+    /// If the caller may not read the topic, or the page cannot be read.
+    pub async fn read_page(self, target: &Target, from: u64) -> Result<Option<(u64, Guards)>, ServiceError> {
+        self.service.access().permit_at(Operation::Read, target)?;
+        let pages = self.service.indexes().view_of(target, false).await?.outcomes.pages;
+        let Some(page) = pages.iter().find(|page| page.number >= from) else { return Ok(None) };
+        Ok(Some((page.number, Guards::of_outcomes(self.service.appends().read_page(target, *page).await?))))
     }
 
     /// Makes a topic refuse appends, or accept them again.

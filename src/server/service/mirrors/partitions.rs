@@ -103,6 +103,9 @@ impl Mirrors<'_> {
         if !self.router.catalog().supports(LEVEL_OF_GUARDS) {
             batches.iter_mut().for_each(|it| it.guards.clear());
         }
+        if batches.iter().any(|it| !it.guards.is_empty()) {
+            self.service.appends().pages_with_room(target, true).await?;
+        }
         let earliest = self.earliest_append_time(target, report.end, &batches).await?;
         let _room = self.service.memory().room_to_append(batches.iter().map(|it| it.batch.len()).sum()).await?;
         let (expected_end, view) = (report.end, self.view(target)?);

@@ -157,6 +157,13 @@ impl<'a> Schemas<'a> {
         let catalog = self.router.catalog();
         let topic = catalog.internal_topic(TopicKind::Schemas)?.clone();
         let partition = catalog.partition(group).filter(|partition| partition.topic == topic.id)?.clone();
-        Some(Target { topic, partition, is_compacted: false, is_copy: false, timestamp_limits: None })
+        Some(Target {
+            rules: Default::default(),
+            topic,
+            partition,
+            is_compacted: false,
+            is_copy: false,
+            timestamp_limits: None,
+        })
     }
 }

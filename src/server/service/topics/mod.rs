@@ -6,6 +6,7 @@
 mod cleanup;
 mod compaction;
 mod defaults;
+mod rules;
 mod settings;
 pub(super) mod timestamp_limits;
 mod watch;
@@ -129,6 +130,7 @@ impl Topics<'_> {
         };
         let configure = ConfigureTopic { name: name.into(), ..configure };
         self.check_cleanup(&KeptSettings::new(), &configure).await?;
+        self.check_rules(name, &KeptSettings::new(), settings, &configure.kept)?;
         let creation = if configure.kept.is_empty() { command.change() } else { configure.with_creation(&command) };
         self.change_topic(format!("create topic {name}"), name, self.router.placed(creation)).await.map_err(
             |cause| match conflict(&cause) {
@@ -137,6 +139,9 @@ impl Topics<'_> {
             },
         )?;
         self.wait_for_leaders(name).await;
+        if rules::changes_rules(&configure.kept) {
+            Box::pin(self.await_rules(name)).await;
+        }
         Ok(self.known_topic(name)?)
     }
 
@@ -206,6 +211,7 @@ impl Topics<'_> {
         }
         self.check_not_mirrored(name)?;
         if let Some(count) = partitions {
+            Box::pin(self.check_not_indexed(name, count)).await?;
             Box::pin(self.note_initial_partitions(name, count)).await?;
         }
         let added = match partitions {
@@ -231,6 +237,9 @@ impl Topics<'_> {
             Box::pin(self.service.consumer_groups().after_adding(name, added)).await;
         }
         self.wait_for_leaders(name).await;
+        if partitions.is_some() && rules::has_rules(&self.kept_settings(name)) {
+            Box::pin(self.await_rules(name)).await;
+        }
         Ok(self.known_topic(name)?)
     }
 
@@ -294,6 +303,7 @@ impl Topics<'_> {
             self.check_not_mirrored(name)?;
         }
         let before = settings(&newest);
+        self.check_rules(name, &self.kept_settings(name), before.unwrap_or_default().with(change), kept)?;
         let text = |bound: Option<u64>| bound.map_or("none".into(), |bound| bound.to_string());
         let values =
             [("retention_ms", change.retention_ms.map(text)), ("retention_bytes", change.retention_bytes.map(text))];
@@ -320,6 +330,9 @@ impl Topics<'_> {
         let protects = PROTECTING.iter().any(|setting| kept.contains_key(*setting));
         if (has_retention && !keeps_less) || protects {
             self.hold_settings(&catalog, name).await?;
+        }
+        if rules::changes_rules(kept) {
+            Box::pin(self.tell_changed_rules(name)).await?;
         }
         if let Some(now) = settings(&catalog).filter(|_| switches) {
             let command = set_type(catalog.revision(), now.has_log_time);
@@ -390,6 +403,7 @@ impl Topics<'_> {
         let newest = self.service.newest_catalog().await?;
         let inherited_ms = configure.lengthen_default(&self.kept_settings(&name), newest.default_retention_ms());
         configure.resolve_origins(inherited_ms);
+        self.name_index(&newest, &mut configure);
         self.change_settings(&name, configure.change, &configure.kept, configure.change()).await
     }
 
@@ -505,6 +519,7 @@ impl Topics<'_> {
         );
         described.retention = CleanupPolicy::of(catalog, topic).retention;
         described.compaction = cleanup::compaction_settings(catalog, topic);
+        described.index = catalog.rules(topic, 0).index.map(|index| index.partitioner);
         described
     }
 

@@ -6,8 +6,8 @@ use balsa_client::NewTopic;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Revision;
 use balsa_state::catalog::{
-    check_in_sync_min, ConfigureTopic, SettingsChange, TopicSettingType, TopicSettings, INHERITED_RETENTION,
-    INITIAL_PARTITIONS_SETTING, IN_SYNC_MIN, TOPIC_SETTINGS,
+    check_in_sync_min, listed_settings, ConfigureTopic, SettingsChange, TopicSettingType, TopicSettings,
+    INHERITED_RETENTION, INITIAL_PARTITIONS_SETTING, IN_SYNC_MIN, TOPIC_SETTINGS,
 };
 use balsa_state::proposal::Proposal;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ impl Topics<'_> {
             return None;
         }
         let (catalog, kept) = (self.router.catalog(), self.kept_settings(name));
-        let values = TOPIC_SETTINGS.into_iter().filter_map(|(setting, kind)| {
+        let values = listed_settings(&kept).filter_map(|(setting, kind)| {
             let topic = catalog.topic(name)?;
             let (value, is_set) = kind.value(setting, topic.settings, topic.batch_bytes_max, &kept);
             // This list has always had an inherited retention too.

@@ -226,6 +226,7 @@ impl Transactions<'_> {
         service.access().permit_at(Operation::Write, target)?;
         let _room = service.memory().room_to_append(batch.len()).await?;
         target.check_batch(batch)?;
+        target.check_fence(None)?;
         service.appends().count_append(batch);
         let batch = batch::in_transaction(batch, (sender.producer, sender.epoch), sequence as i32 & i32::MAX);
         let committed = service.router().propose(target.group(), TransactionCommand::Produce { batch }.encoded()).await;

@@ -283,7 +283,8 @@ impl PartitionView {
     /// The part of the log that this state needs, in files or in the archive.
     #[must_use]
     pub fn needed(&self) -> Needed {
-        self.compaction.as_ref().map_or(self.start.into(), |compaction| compaction.needed())
+        let records = self.compaction.as_ref().map_or(self.start.into(), |compaction| compaction.needed());
+        super::OutcomePages::keep(&self.outcomes.pages, records)
     }
 
     /// Where the gap before a piece or the uncompacted records begins. A trim must stop there: a consumer inside the gap has missed nothing, but

@@ -1,4 +1,4 @@
-//! Deduplicates appends by a key that the client chooses, for clients that keep no session.
+//! Deduplicates requeued dead letters by a key. Below feature level 7 it does that for HTTP requests too; see `requests`.
 //!
 //! ```text
 //! claim        27 | key 16 B | fingerprint u64 | partitions u32
@@ -11,6 +11,7 @@
 //! partition 0, which remembers the partition count of the first attempt.
 
 use super::mirror::KeyEntry;
+use super::requests::{Action, Effect, Outcome, RequestId};
 use super::state::{peek, PartitionMachine};
 use crate::codec::{ensure, DecodeError, Reader};
 use crate::proposal::Proposal;
@@ -189,6 +190,20 @@ impl IdempotencyKeys {
     pub fn merge(&mut self, claims: Vec<KeyEntry>, appends: impl Iterator<Item = KeyEntry>, now: TimestampMs) {
         self.claims.merge(claims, now);
         self.appends.merge(appends, now);
+    }
+
+    /// What a request has done before the upgrade to feature level 7. The time of its append is unknown.
+    pub fn outcome(&self, id: RequestId, action: &Action) -> Option<Outcome> {
+        Some(match action {
+            Action::Claim { .. } => {
+                let &(fingerprint, partitions) = self.claims.values.get(&id.key)?;
+                Outcome { id: RequestId { fingerprint, ..id }, effect: Effect::Claimed { partitions } }
+            }
+            Action::Append { .. } => {
+                let &(offset, count) = self.appends.values.get(&id.key)?;
+                Outcome { id, effect: Effect::Appended { offset: Offset(offset), count, time: TimestampMs::ZERO } }
+            }
+        })
     }
 
     /// The fingerprint that this key was claimed with.

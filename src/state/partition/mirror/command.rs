@@ -6,7 +6,7 @@
 //! report   30 | 2 | end u64 | source end u64 | lag ms u64 | diverged u8 | problem
 //! trim     30 | 3 | offset u64
 //! promote  30 | 4 | revision u64 | timestamp type u8
-//! guards   38 | as in `guards`                                                                     from level 7 on
+//! guards   38 | pages u64 | as in `guards`                                                         from level 7 on
 //! guarded  40 | guards | the fields of an append
 //! ```
 
@@ -40,7 +40,11 @@ pub enum MirrorCommand {
         offset: Offset,
     },
     /// Takes the source's fences, and those of its sessions and idempotency keys whose records are copied.
-    Guard(Guards),
+    Guard {
+        guards: Guards,
+        /// So many pages were searched, and have none of the outcomes, nor later ones of their sessions.
+        pages: u64,
+    },
     /// Makes the partition writable for good. Later records get the timestamp type of the catalog `as_of`.
     Promote {
         as_of: Revision,
@@ -131,8 +135,9 @@ impl MirrorCommand {
                 into.put_slice(&[KIND_CONTROL, 3]);
                 into.put_u64_le(offset.0);
             }
-            MirrorCommand::Guard(guards) => {
+            MirrorCommand::Guard { guards, pages } => {
                 into.put_u8(KIND_GUARDS);
+                into.put_u64_le(*pages);
                 into.put_slice(&guards.encode());
             }
             MirrorCommand::Promote { as_of, has_log_time } => {
@@ -145,7 +150,7 @@ impl MirrorCommand {
 
     pub(in crate::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<MirrorCommand, DecodeError> {
         if kind == KIND_GUARDS {
-            return Guards::decode(&reader.rest()).map(MirrorCommand::Guard);
+            return Ok(MirrorCommand::Guard { pages: reader.u64("pages")?, guards: Guards::read(reader)? });
         }
         if kind == KIND_APPEND {
             return MirroredBatch::decode(reader).map(MirrorCommand::Append);

@@ -6,6 +6,7 @@
 //! expired sessions u32 x { hash of the name u64 | records u64 | tail u64 | digest u64 }
 //! claims u32 x { key 16 B | fingerprint u64 | partitions u32 }
 //! appends u32 x { key 16 B | offset u64 | records u32 }
+//! outcomes u32 x outcome, as in `requests`
 //! ```
 //!
 //! A copy merges guards into its own, so old and repeated ones change nothing. It leaves out a session or key that is ahead
@@ -14,12 +15,16 @@
 use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
 use crate::partition::bound::Bound;
 use crate::partition::expired_sessions::Expired;
+use crate::partition::requests::{decode_outcomes, encode_outcomes, Action, Effect, Outcome, Request};
 use crate::partition::session::{Session, SEQUENCE_MODULUS};
 use crate::partition::state::peek;
 use crate::partition::{IdempotencyKey, IdempotentCommand, MirrorCommand, PartitionCommand, PartitionMachine};
-use balsa_common::ids::{LogIndex, Offset, ProducerId};
+use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
 use balsa_common::level::Level;
-use balsa_common::limits::{EXPIRED_SESSIONS_MAX, FENCES_MAX, IDEMPOTENCY_KEYS_MAX, NAME_BYTES_MAX, SESSIONS_MAX};
+use balsa_common::limits::{
+    EXPIRED_SESSIONS_MAX, FENCES_MAX, IDEMPOTENCY_KEYS_MAX, NAME_BYTES_MAX, OUTCOMES_IN_STATE_MAX, OUTCOME_PAGE_LEN,
+    SESSIONS_MAX,
+};
 use balsa_common::results::Rejection;
 use balsa_storage::segments::ReadBatch;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -40,6 +45,8 @@ pub struct Guards {
     expired: Vec<(u64, Expired)>,
     claims: Vec<KeyEntry>,
     appends: Vec<KeyEntry>,
+    /// Oldest first. Those of a partition's state lack the ones in its pages.
+    pub outcomes: Vec<Outcome>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -50,36 +57,66 @@ struct NamedSession {
     input_digest: Option<u64>,
 }
 
-/// The name of each named session, and its number of records.
-pub struct SessionNames(BTreeMap<ProducerId, (Arc<str>, u64)>);
+/// What [`Guards::of_append`] needs of a partition's state.
+pub struct GuardSource {
+    /// The name of each named session, and its number of records.
+    sessions: BTreeMap<ProducerId, (Arc<str>, u64)>,
+    /// Older requests can no longer be retried.
+    retries_from: TimestampMs,
+}
 
 impl Guards {
     /// What the append of this batch has changed. A copy stores that with the batch, and so is exact wherever it ends.
     #[must_use]
-    pub fn of_append(read: &ReadBatch, sessions: &SessionNames) -> Guards {
+    pub fn of_append(read: &ReadBatch, source: &GuardSource) -> Guards {
         let mut guards = Guards::default();
-        guards.add_append(&read.command, read, sessions);
+        guards.add_append(read, source);
+        if read.timestamp < source.retries_from {
+            guards.outcomes.clear();
+        }
         guards
     }
 
-    fn add_append(&mut self, command: &Bytes, read: &ReadBatch, sessions: &SessionNames) {
-        let fence = match PartitionCommand::decode(command) {
+    #[must_use]
+    pub fn of_outcomes(outcomes: Vec<Outcome>) -> Guards {
+        Guards { outcomes, ..Guards::default() }
+    }
+
+    /// The same in parts that each fit into a command; none if they are empty.
+    pub fn parts(&self) -> impl Iterator<Item = Guards> + '_ {
+        let Guards { fences, sessions, expired, claims, appends, outcomes } = self;
+        let rest = Guards {
+            fences: fences.clone(),
+            sessions: sessions.clone(),
+            expired: expired.clone(),
+            claims: claims.clone(),
+            appends: appends.clone(),
+            outcomes: Vec::new(),
+        };
+        let pages = outcomes.chunks(OUTCOME_PAGE_LEN).map(|page| Guards::of_outcomes(page.to_vec()));
+        Some(rest).filter(|rest| !rest.is_empty()).into_iter().chain(pages)
+    }
+
+    fn add_append(&mut self, read: &ReadBatch, source: &GuardSource) {
+        let fence = match PartitionCommand::decode(&read.command) {
             Ok(PartitionCommand::Append(append)) => {
-                self.sessions.extend(sessions.after(read, None));
+                self.sessions.extend(source.session_after(read, None));
                 append.fence
             }
             Ok(PartitionCommand::AppendInput { input_digest, append }) => {
-                self.sessions.extend(sessions.after(read, Some(input_digest)));
+                self.sessions.extend(source.session_after(read, Some(input_digest)));
                 append.fence
             }
             Ok(PartitionCommand::Idempotent(IdempotentCommand::Append(key, _))) => {
                 self.appends.push((key, read.base_offset.0, read.count));
                 None
             }
-            Ok(PartitionCommand::Conditional(conditional)) => {
-                self.add_append(&conditional.append, read, sessions);
-                conditional.fence
+            Ok(PartitionCommand::Request(Request { id, action: Action::Append { append, .. }, .. })) => {
+                let effect = Effect::Appended { offset: read.base_offset, count: read.count, time: read.timestamp };
+                self.outcomes.push(Outcome { id, effect });
+                append.fence
             }
+            Ok(PartitionCommand::Conditional(conditional)) => conditional.fence,
             Ok(PartitionCommand::Mirror(MirrorCommand::GuardedAppend(guards, _))) => {
                 *self = guards;
                 None
@@ -99,7 +136,11 @@ impl Guards {
     pub fn offsets(&self) -> BTreeSet<Offset> {
         let tails = self.sessions.iter().map(|it| it.tail).chain(self.expired.iter().map(|(_, it)| it.tail));
         let ranges = self.appends.iter().flat_map(|&(_, first, count)| [first, first + u64::from(count)]);
-        tails.chain(ranges.map(Offset)).collect()
+        let appended = self.outcomes.iter().filter_map(|it| match it.effect {
+            Effect::Appended { offset, .. } => Some([offset, it.end()]),
+            Effect::Claimed { .. } | Effect::Refused => None,
+        });
+        tails.chain(ranges.map(Offset)).chain(appended.flatten()).collect()
     }
 
     /// Leaves out the sessions and keys that a copy which ends at `end` has not reached.
@@ -107,6 +148,7 @@ impl Guards {
         self.sessions.retain(|it| it.tail <= end);
         self.expired.retain(|(_, it)| it.tail <= end);
         self.appends.retain(|&(_, first, count)| first + u64::from(count) <= end.0);
+        self.outcomes.retain(|it| it.end() <= end);
     }
 
     /// What a copy lacks that has `known`.
@@ -120,6 +162,7 @@ impl Guards {
             expired: difference(&self.expired, &known.expired),
             claims: difference(&self.claims, &known.claims),
             appends: difference(&self.appends, &known.appends),
+            outcomes: difference(&self.outcomes, &known.outcomes),
         }
     }
 
@@ -128,11 +171,18 @@ impl Guards {
     pub fn translate(&mut self, new: impl Fn(Offset) -> Offset, end: Offset) {
         self.sessions.iter_mut().for_each(|it| it.tail = new(it.tail));
         self.expired.iter_mut().for_each(|(_, it)| it.tail = new(it.tail));
-        for (_, first, count) in &mut self.appends {
-            let (start, after) = (new(Offset(*first)), new(Offset(*first + u64::from(*count))));
+        let translated = |first: Offset, count: u32| {
+            let (start, after) = (new(first), new(first.plus(count.into())));
             // If its records were trimmed or compacted, a neighbour stands in for them.
-            *count = (after.0 - start.0).max(1) as u32;
-            *first = start.0.min(end.0.saturating_sub(1));
+            (start.0.min(end.0.saturating_sub(1)), (after.0 - start.0).max(1) as u32)
+        };
+        for (_, first, count) in &mut self.appends {
+            (*first, *count) = translated(Offset(*first), *count);
+        }
+        for outcome in &mut self.outcomes {
+            if let Effect::Appended { offset, count, .. } = &mut outcome.effect {
+                (offset.0, *count) = translated(*offset, *count);
+            }
         }
     }
 
@@ -171,6 +221,7 @@ impl Guards {
                 into.put_u32_le(*count);
             }
         }
+        encode_outcomes(&self.outcomes, &mut into);
         into.freeze()
     }
 
@@ -200,18 +251,19 @@ impl Guards {
         }
         guards.claims = decode_keys(reader)?;
         guards.appends = decode_keys(reader)?;
+        guards.outcomes = decode_outcomes(reader, OUTCOMES_IN_STATE_MAX)?;
         let is_in_range = guards.appends.iter().all(|(_, first, _)| i64::try_from(*first).is_ok());
         ensure(is_in_range, || "an idempotency key's offset is out of range".into())?;
         Ok(guards)
     }
 }
 
-impl SessionNames {
+impl GuardSource {
     /// The session of this batch, as it was just after the append.
-    fn after(&self, read: &ReadBatch, input_digest: Option<u64>) -> Option<NamedSession> {
+    fn session_after(&self, read: &ReadBatch, input_digest: Option<u64>) -> Option<NamedSession> {
         let (count, producer) = peek(&read.batch)?;
         let producer = producer?;
-        let (name, records_now) = self.0.get(&producer.id)?;
+        let (name, records_now) = self.sessions.get(&producer.id)?;
         let next_sequence = u64::from(producer.base_sequence) + u64::from(count);
         let records_since = records_now.checked_sub(next_sequence)? % SEQUENCE_MODULUS;
         Some(NamedSession { name: name.clone(), records: records_now - records_since, tail: read.end(), input_digest })
@@ -254,6 +306,7 @@ impl PartitionMachine {
             sessions,
             expired_sessions,
             idempotency_keys,
+            outcomes,
             // They come with the records, or with the settings.
             start: _,
             tail: _,
@@ -261,6 +314,8 @@ impl PartitionMachine {
             compaction: _,
             transactions: _,
             queues: _,
+            rules: _,
+            written_keys: _,
             // Ids and times of this cluster. A Kafka producer starts again in another one.
             form: _,
             settings: _,
@@ -279,19 +334,23 @@ impl PartitionMachine {
         });
         let (claims, appends) = idempotency_keys.entries();
         let expired = expired_sessions.entries();
-        Guards { fences: fences.clone(), sessions: sessions.collect(), expired, claims, appends }
+        let outcomes = outcomes.iter().collect();
+        Guards { fences: fences.clone(), sessions: sessions.collect(), expired, claims, appends, outcomes }
     }
 
     #[must_use]
-    pub fn session_names(&self) -> SessionNames {
-        SessionNames(self.names.iter().map(|(name, id)| (*id, (name.clone(), self.sessions[id].records))).collect())
+    pub fn guard_source(&self) -> GuardSource {
+        GuardSource {
+            sessions: self.names.iter().map(|(name, id)| (*id, (name.clone(), self.sessions[id].records))).collect(),
+            retries_from: TimestampMs(self.timestamp.0.saturating_sub(self.retry_period_ms())),
+        }
     }
 
     pub(super) fn check_room_for(&self, guards: &Guards) -> Result<(), Rejection> {
         let added = guards.fences.keys().filter(|name| !self.fences.contains_key(*name)).count();
         match self.fences.len() + added > FENCES_MAX {
             true => Err(Bound::Fences.reached(FENCES_MAX as u64)),
-            false => Ok(()),
+            false => self.outcomes.check_room_for(guards.outcomes.iter().map(|outcome| outcome.id.key)),
         }
     }
 
@@ -311,6 +370,11 @@ impl PartitionMachine {
         // A client may have opened such a name here, before it found the copy read-only.
         self.sessions.values_mut().for_each(|session| self.expired_sessions.resume(session));
         self.idempotency_keys.merge(guards.claims, guards.appends.into_iter(), self.timestamp);
+        for outcome in guards.outcomes {
+            if self.outcomes.get(outcome.id.key).is_none_or(|known| known.id.sequence < outcome.id.sequence) {
+                self.outcomes.add(outcome, self.timestamp);
+            }
+        }
     }
 
     fn merge_session(&mut self, index: LogIndex, copied: NamedSession) {

@@ -12,7 +12,7 @@ pub(super) mod tests;
 pub use command::{MirrorCommand, MirrorReport, MirroredBatch};
 pub(super) use command::{KIND_APPEND, KIND_CONTROL, KIND_GUARDED_APPEND, KIND_GUARDS};
 pub(super) use guards::KeyEntry;
-pub use guards::{Guards, SessionNames, LEVEL_OF_GUARDS};
+pub use guards::{GuardSource, Guards, LEVEL_OF_GUARDS};
 pub(super) use snapshot::LEN_MAX;
 
 use super::bound::Bound;
@@ -21,7 +21,7 @@ use super::{PartitionCommand, TimestampTypes, TransactionCommand};
 use balsa_batch as batch;
 use balsa_common::ids::{LogIndex, Offset, Revision, TimestampMs};
 use balsa_common::level::Level;
-use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
+use balsa_common::results::{CommandResult, MirrorRejection, Rejection, RuleRejection};
 use balsa_storage::segments::ReadBatch;
 use std::ops::Range;
 use std::sync::Arc;
@@ -147,8 +147,11 @@ impl PartitionMachine {
                 let end = self.copying()?.end;
                 self.trim_to(offset.min(end))?;
             }
-            MirrorCommand::Guard(guards) => {
+            MirrorCommand::Guard { guards, pages } => {
                 self.copying()?;
+                if !guards.outcomes.is_empty() && pages != self.outcomes.saved() {
+                    return Err(RuleRejection::Outdated.into());
+                }
                 self.check_room_for(&guards)?;
                 self.merge_guards(index, guards);
             }
@@ -203,6 +206,7 @@ impl PartitionMachine {
             | PartitionCommand::Produce { .. }
             | PartitionCommand::ProduceOn { .. }
             | PartitionCommand::Idempotent(_)
+            | PartitionCommand::Request(_)
             | PartitionCommand::Transaction(TransactionCommand::Produce { .. })
             | PartitionCommand::LetGo { .. } => Some(CommandResult::Rejected(MirrorRejection::ReadOnly.into())),
             // A rejection would be retried. The producer gets its error with its first batch instead.

@@ -38,7 +38,7 @@ pub fn random_command(rng: &mut StdRng, partition: &PartitionMachine) -> MirrorC
         0 => PROMOTE,
         1..4 => report(end, ["", "why"][rng.gen_range(0..2)], rng.gen_bool(0.1)),
         4..7 => trim(rng.gen_range(0..200)),
-        7..9 => MirrorCommand::Guard(source_of(rng.gen_range(1..40)).partition.guards()),
+        7..9 => MirrorCommand::Guard { guards: source_of(rng.gen_range(1..40)).partition.guards(), pages: 0 },
         _ => append(end, first..first + rng.gen_range(1..5), rng.gen_bool(0.1)),
     }
 }
@@ -80,7 +80,7 @@ fn source_of(records: u32) -> Story {
 fn a_session_is_copied_only_with_its_records_and_guards_never_go_back() {
     let mut story = copying();
     let mut guard = |records| {
-        story.mirror(MirrorCommand::Guard(source_of(records).partition.guards()));
+        story.mirror(MirrorCommand::Guard { guards: source_of(records).partition.guards(), pages: 0 });
         assert_eq!(PartitionMachine::restore(&story.partition.snapshot()).as_ref(), Ok(&story.partition));
         let guards = story.partition.guards();
         (guards.fences["f"], Vec::from_iter(guards.offsets().iter().map(|offset| offset.0)))
@@ -90,7 +90,10 @@ fn a_session_is_copied_only_with_its_records_and_guards_never_go_back() {
     assert_eq!(guard(10), (11, vec![10]));
     assert_eq!(guard(9), (11, vec![10]));
     story.mirror(PROMOTE);
-    story.refuses(MirrorCommand::Guard(source_of(12).partition.guards()), MirrorRejection::Promoted);
+    story.refuses(
+        MirrorCommand::Guard { guards: source_of(12).partition.guards(), pages: 0 },
+        MirrorRejection::Promoted,
+    );
 }
 
 #[test]
@@ -109,10 +112,10 @@ fn guards_have_their_golden_bytes_and_need_level_7() {
     let (number, count) = (3_u64.to_le_bytes(), |count: u32| count.to_le_bytes());
     let fences = [&count(1)[..], &[1, 0, b'f'], &number].concat();
     let sessions = [&count(1)[..], &[1, 0, b's'], &number, &number, &[0; 9]].concat();
-    let encoded = MirrorCommand::Guard(source_of(3).partition.guards()).encoded();
+    let encoded = MirrorCommand::Guard { guards: source_of(3).partition.guards(), pages: 0 }.encoded();
     assert_eq!(encoded, [&[38][..], &fences, &sessions, &[0; 12]].concat());
     assert_eq!(PartitionCommand::level_of(&encoded), Some(Level(7)));
-    assert!((1..encoded.len()).all(|end| Guards::decode(&encoded.slice(1..end)).is_err()));
+    assert!((9..encoded.len()).all(|end| Guards::decode(&encoded.slice(9..end)).is_err()));
 }
 
 #[test]

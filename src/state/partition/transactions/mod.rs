@@ -230,6 +230,13 @@ impl PartitionView {
         self.transactions.as_ref()?.barrier(self.needed().offset)
     }
 
+    /// Whether a transactional batch below the tail is neither committed nor aborted yet.
+    #[must_use]
+    pub fn is_in_open_transaction(&self, read: &balsa_storage::segments::ReadBatch) -> bool {
+        let first = || self.transactions.as_ref()?.open.get(&batch::peek(&read.batch)?.producer()?.id)?.first;
+        first().is_some_and(|first| first <= read.base_offset)
+    }
+
     /// The last stable offset: no record below it belongs to an open transaction. It is between the start and the tail.
     #[must_use]
     pub fn stable(&self) -> Offset {

@@ -1,6 +1,7 @@
 //! One or more cases for each request: what is sent, and which rights that needs.
 
 mod balsa_v1;
+mod by_key;
 mod etcd;
 pub mod kafka;
 mod schemas;
@@ -221,7 +222,10 @@ pub async fn make_things(administrator: &Caller) {
 
 /// Lists of cases that share nothing, and may run side by side.
 pub fn lanes() -> Vec<Vec<Case>> {
-    let others = [[over_http(), balsa_v1::cases(), kafka::cases()].concat(), [open(), kafka::access()].concat()];
+    let others = [
+        [over_http(), balsa_v1::cases(), by_key::cases(), kafka::cases()].concat(),
+        [open(), kafka::access()].concat(),
+    ];
     others.into_iter().chain(etcd::lanes()).chain([schemas::cases()]).collect()
 }
 

@@ -274,6 +274,10 @@ kinds! {
         text: "compaction of {log} is stuck on node {node}: {detail}",
         advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",
     }
+    IndexUnusable = "index_unusable", WARNING => {
+        text: "the key index of {log} answers no lookups: {detail}",
+        advice: "Name the producers' partitioner with `balsa topic alter --index`, or remove the index with --no-index.",
+    }
     CompactionShortOfSpace = "compaction_short_of_space", WARNING.local() => {
         text: "compaction of {log} may soon lack disk space: {detail}",
         advice: "Free disk space now. See docs/troubleshooting.md#compaction-is-stuck.",

@@ -8,7 +8,7 @@ use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_group::driver::DriverStatus;
 use balsa_group::host::{DamagedReplica, Differing, LostRange};
 use balsa_group::quarantine::DivergenceKind;
-use balsa_state::catalog::{balance, Catalog, CatalogPartition};
+use balsa_state::catalog::{balance, Catalog, CatalogPartition, IndexCheck};
 use std::collections::BTreeMap;
 
 /// The most partitions that are listed for one kind of problem.
@@ -128,6 +128,16 @@ impl Monitoring<'_> {
             problems.push(Problem { bytes: Some(bytes), ..of(Kind::QueueBookkeepingLarge, group) });
         }
         problems.extend(self.service.clients().producer_problems(catalog.partitions().map(|it| it.group)));
+        for topic in catalog.indexed_topics() {
+            if let Some(IndexCheck::Misplaced { partition, offset }) = catalog.index_check(topic) {
+                let detail = format!("the key at offset {offset} belongs to another partition");
+                problems.push(Problem {
+                    detail,
+                    node: None,
+                    ..of(Kind::IndexUnusable, topic.groups[partition as usize])
+                });
+            }
+        }
         problems.extend(self.service.mirrors().problems(catalog));
         problems.extend(self.service.archives().problems(catalog));
         problems.extend(self.transaction_problems(catalog, NAMED_MAX));

@@ -1,0 +1,58 @@
+use super::*;
+use crate::support::wait_for;
+
+fn post(cluster: &Cluster, topic: &str, id: usize) -> Value {
+    let (path, header) = (format!("{topic}/records?partition=0"), format!("idempotency-key: {id}"));
+    let post = || try_send(cluster.nodes[0].client, "POST", &path, &[&header], &id.to_string());
+    let response = wait_for("an append", || post().filter(|it| it.status != 503));
+    assert_eq!(response.status, 200, "{}", response.body);
+    response.json()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored by_key::retries::"]
+async fn an_idempotency_key_outlasts_newer_ones_and_a_trim_a_restart_a_mirror_and_a_restore() {
+    const KEYS: usize = 21_000;
+    const WRITERS: usize = 50;
+    let (mut cluster, standby) = (Cluster::start("many-ids", 1).await, Cluster::start("many-ids-standby", 1).await);
+    let backups = cluster.scratch.0.join("backups").display().to_string();
+    done(&cluster, "topic create t");
+    post(&cluster, "t", 0);
+    std::thread::scope(|scope| {
+        for writer in 0..WRITERS {
+            let cluster = &cluster;
+            scope.spawn(move || (1 + writer..KEYS).step_by(WRITERS).for_each(|id| drop(post(cluster, "t", id))));
+        }
+    });
+    let assert_remembered = |cluster: &Cluster, topic| {
+        assert_eq!(post(cluster, topic, 0)["records"][0]["offset"], 0);
+        for id in (0..KEYS).step_by(997) {
+            assert_eq!(post(cluster, topic, id)["repeated"], true, "{id} of {topic}");
+        }
+    };
+    assert_remembered(&cluster, "t");
+    done(&cluster, &format!("topic trim t -p 0 --before {}", KEYS - 1));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    assert_remembered(&cluster, "t");
+
+    done(&cluster, &format!("backup {backups}"));
+    done(&cluster, &format!("restore {backups} --topic t --as restored --keep-offsets"));
+    assert_remembered(&cluster, "restored");
+    let from = format!("--from {} --topics t", cluster.servers()[0]);
+    done(&standby, &format!("mirror run --once {from}"));
+    done(&standby, &format!("mirror promote {from}"));
+    assert_remembered(&standby, "t");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_repeats_only_its_last_request() {
+    let cluster = Cluster::start("http-session", 1).await;
+    done(&cluster, "topic create t");
+    let post = |sequence: u64, body| {
+        let headers = ["balsa-session: s", &format!("balsa-sequence: {sequence}")];
+        send(&cluster, "POST", "t/records?partition=0", &headers, body).status
+    };
+    assert_eq!([post(1, "a"), post(1, "a"), post(5, "b"), post(1, "a"), post(5, "c")], [200, 200, 200, 409, 422]);
+    assert_eq!(done(&cluster, "read t"), "a\nb\n");
+}
