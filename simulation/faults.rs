@@ -145,6 +145,7 @@ named! {
         Orphans = "orphans" => "the sweep for orphaned transactions is delayed, or runs beside a stale coordinator replica",
         Aborts = "aborts" => "aborted records are trimmed while a slow disk reads them",
         Recovery = "recovery" => "transactions run during backups, and then partitions lose their majority",
+        ByKey = "by-key" => "conditional, plain and transactional writers share the keys of an indexed topic",
         Subscribers = "subscribers" => "consumers with `group.protocol=consumer` keep rebalancing six partitions",
     }
 }

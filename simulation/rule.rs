@@ -285,6 +285,9 @@ rules! {
         KEEPS_SERVING = "keeps-serving" =>
             "while a disk is slow or a link is bad, all clients are served, leaders settle, and the status names \
              the cause; whole world only",
+        KEY_LINEARIZABLE = "key-linearizable" =>
+            "a lookup or a refusal tells what its key was at one moment of the call, and a conditional append is where \
+             its condition held; whole world only",
         TABLE_KEPT = "table-kept" =>
             "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
              table of the raw history, on every replica and after every restore; whole world only",

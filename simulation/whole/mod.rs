@@ -13,6 +13,7 @@
 
 mod aims;
 mod bank;
+mod by_key;
 mod clients;
 mod compacted;
 mod ending;

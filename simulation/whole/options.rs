@@ -80,6 +80,9 @@ pub struct Options {
     pub compacted_retention_ms: Option<u64>,
     /// Whether there is a bank, whose clients use transactions.
     pub bank: bool,
+    /// Whether there is an indexed topic, and whether it is compacted.
+    pub by_key: bool,
+    pub compacts_by_key: bool,
     /// Whether the status is held against what is wrong once all is healed.
     pub asks_status: bool,
     /// Simulated time in which faults strike.
@@ -169,6 +172,8 @@ impl Options {
             compacted: of_compacted.gen_bool(0.5),
             compacted_retention_ms: of_compacted.gen_bool(0.4).then(|| of_compacted.gen_range(8_000..=25_000)),
             bank: request.seed % 5 < 2,
+            by_key: request.seed % 5 == 3,
+            compacts_by_key: request.seed % 2 == 1,
             asks_status: StdRng::seed_from_u64(request.seed ^ STATUS_SALT).gen_bool(0.25),
             run_us: if request.disasters { SHORT_RUN_US } else { RUN_US },
             backups: backups && !request.over_budget,
@@ -204,6 +209,7 @@ impl Options {
             retention_ms: None,
             compacted: false,
             bank: false,
+            by_key: false,
             asks_status: false,
             run_us: SHORT_RUN_US,
             backups: false,
@@ -218,6 +224,7 @@ impl Options {
             // Cached records are read without the disk.
             Focus::Aborts => Options { bank: true, sizes: Sizes { tail_cache_bytes: 1 << 10, ..bare.sizes }, ..bare },
             Focus::Recovery => Options { bank: true, backups: true, disaster: Some(Disaster::Partitions), ..bare },
+            Focus::ByKey => Options { by_key: true, ..bare },
             Focus::Subscribers => Options { subscribers: true, topics: vec![3, 3], ..bare },
         }
     }
@@ -306,7 +313,7 @@ impl fmt::Display for Options {
             "nodes={nodes} topics={topics:?} tick_ms={tick_ms} election_ticks={election_ticks} latency={latency:?} \
              write={write_delay:?} sync={sync_delay:?} segment={} journal={}/{} base_move={} inline={} cache={} \
              record={} gap_ms={} think_ms={} loops={} keys={} members={} kafka={} one_address={:?} rights={} \
-             retention_ms={:?} compacted={} bank={} subscribers={} workers={} restless={} backups={} disaster={:?} \
+             retention_ms={:?} compacted={} bank={} by_key={} subscribers={} workers={} restless={} backups={} disaster={:?} \
              faults={}",
             self.segment_bytes,
             journal.first_file_bytes,
@@ -326,6 +333,7 @@ impl fmt::Display for Options {
             self.retention_ms,
             self.compacted,
             self.bank,
+            self.by_key,
             self.subscribers,
             self.workers,
             self.restless,

@@ -47,6 +47,8 @@ pub struct Kept {
     pub rights: Rights,
     pub ledger: Ledger,
     pub compacted: Option<(Log, Model)>,
+    /// The partitions of the indexed topic, if there is one.
+    pub by_key: Vec<Log>,
     pub bank: Book,
     pub queues: queues::model::Model,
     /// A disaster has struck: history may shrink, which the rules of each step do not allow for.
@@ -85,6 +87,7 @@ impl Stage {
             rights: Rights::default(),
             ledger: Ledger::default(),
             compacted: None,
+            by_key: Vec::new(),
             bank: Book::default(),
             queues: queues::model::Model::default(),
             rules_ended: false,

@@ -6,6 +6,7 @@
 
 use super::aims::Aims;
 use super::bank;
+use super::by_key;
 use super::clients::{self, administrator, Clients, Log, Shared};
 use super::compacted;
 use super::ending::{self, LIVENESS_BOUND};
@@ -449,6 +450,9 @@ async fn make_topics(options: Arc<Options>, stage: Stage, client: Client, seed: 
     }
     if options.bank {
         bank::operator::create(&options, &stage, &client).await?;
+    }
+    if options.by_key {
+        by_key::operator::create(&options, &stage, &client).await?;
     }
     if options.workers {
         queues::operator::open(&stage, logs.last()?).await?;

@@ -20,6 +20,7 @@ mod reads;
 pub mod stubs;
 
 use super::bank::{self, kafka::KafkaProducer, native::NativeProducer};
+use super::by_key;
 use super::compacted;
 use super::machine::{client_address, Happened};
 use super::options::Options;
@@ -72,6 +73,7 @@ pub struct Shared {
     pub logs: Vec<Log>,
     pub compacted: Option<Log>,
     pub bank: Vec<Log>,
+    pub by_key: Vec<Log>,
     pub dead_letters: Option<Log>,
     pub tell: mpsc::UnboundedSender<Happened>,
     given: Mutex<Given>,
@@ -84,13 +86,14 @@ impl Shared {
         let (next_payload, stopped) = (AtomicU64::new(1), AtomicBool::new(false));
         let compacted = stage.lock().compacted.as_ref().map(|(log, _)| log.clone());
         let bank = stage.lock().bank.logs.clone();
+        let by_key = stage.lock().by_key.clone();
         let (dead_letters, given) = (stage.lock().queues.dead_letters.clone(), Mutex::default());
-        Shared { options, stage, logs, compacted, bank, dead_letters, tell, given, next_payload, stopped }
+        Shared { options, stage, logs, compacted, bank, by_key, dead_letters, tell, given, next_payload, stopped }
     }
 
     /// All partitions that live as long as the run.
     pub fn all_logs(&self) -> impl Iterator<Item = &Log> {
-        self.logs.iter().chain(&self.compacted).chain(&self.bank).chain(&self.dead_letters)
+        self.logs.iter().chain(&self.compacted).chain(&self.bank).chain(&self.by_key).chain(&self.dead_letters)
     }
 
     pub fn given(&self) -> MutexGuard<'_, Given> {
@@ -268,6 +271,11 @@ enum Kind {
     NativeTeller,
     BankReader,
     BankOperator,
+    ConditionalWriter,
+    PlainKeyWriter,
+    TransactionalKeyWriter,
+    KeyReader,
+    IndexOperator,
     KafkaWorker,
     NativeWorker,
     QueueOperator,
@@ -334,6 +342,16 @@ const KINDS_OF_COMPACTED: &[Kind] =
 const KINDS_OF_BANK: &[Kind] =
     &[Kind::KafkaTeller, Kind::KafkaTeller, Kind::NativeTeller, Kind::BankReader, Kind::BankOperator];
 
+const KINDS_BY_KEY: &[Kind] = &[
+    Kind::ConditionalWriter,
+    Kind::ConditionalWriter,
+    Kind::ConditionalWriter,
+    Kind::PlainKeyWriter,
+    Kind::TransactionalKeyWriter,
+    Kind::KeyReader,
+    Kind::IndexOperator,
+];
+
 const WORKERS: &[Kind] =
     &[Kind::KafkaWorker, Kind::KafkaWorker, Kind::NativeWorker, Kind::NativeWorker, Kind::QueueOperator];
 
@@ -348,6 +366,7 @@ fn kinds_of(focus: Focus) -> &'static [Kind] {
         Focus::Aborts => &[Kind::NativeTeller, Kind::KafkaTeller, Kind::TrimmedReader],
         // Plain appends supply the times for point-in-time restores.
         Focus::Recovery => &[Kind::PurgingTeller, Kind::PurgingTeller, Kind::Unary],
+        Focus::ByKey => KINDS_BY_KEY,
         Focus::Subscribers => &[Kind::Subscriber; 3],
     }
 }
@@ -367,6 +386,7 @@ impl Clients {
         let of_kafka = KINDS_OF_KAFKA.iter().copied().filter(|_| shared.options.kafka);
         let of_compacted = KINDS_OF_COMPACTED.iter().copied().filter(|_| shared.compacted.is_some());
         let of_bank = KINDS_OF_BANK.iter().copied().filter(|_| shared.options.bank);
+        let by_key = KINDS_BY_KEY.iter().copied().filter(|_| shared.options.by_key);
         let subscribers = [Kind::Subscriber; 3].into_iter().filter(|_| shared.options.subscribers);
         let workers = WORKERS.iter().copied().filter(|_| shared.options.workers);
         let native = || NativeProducer::new((1..=shared.options.nodes).collect(), bank::tellers::TIMEOUT_MS);
@@ -374,7 +394,7 @@ impl Clients {
         let kinds = usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet);
         let kinds = match shared.options.focus {
             Some(focus) => kinds_of(focus).to_vec(),
-            None => kinds.chain(of_compacted).chain(of_bank).chain(subscribers).chain(workers).collect(),
+            None => kinds.chain(of_compacted).chain(of_bank).chain(subscribers).chain(workers).chain(by_key).collect(),
         };
         for (id, kind) in (1..).zip(kinds) {
             let address = [10, 0, 1, id as u8].into();
@@ -421,6 +441,11 @@ impl Clients {
                 Kind::NativeTeller => machine.spawn(bank::tellers::run(client, native())),
                 Kind::BankReader => machine.spawn(bank::readers::run(client)),
                 Kind::BankOperator => machine.spawn(bank::operator::run(client)),
+                Kind::ConditionalWriter => machine.spawn(by_key::conditions::run(client)),
+                Kind::PlainKeyWriter => machine.spawn(by_key::writers::plain(client)),
+                Kind::TransactionalKeyWriter => machine.spawn(by_key::writers::transactional(client, native())),
+                Kind::KeyReader => machine.spawn(by_key::lookups::run(client)),
+                Kind::IndexOperator => machine.spawn(by_key::operator::run(client)),
                 Kind::KafkaWorker => machine.spawn(queues::kafka::run(client)),
                 Kind::NativeWorker => machine.spawn(queues::native::run(client)),
                 Kind::QueueOperator => machine.spawn(queues::operator::run(client)),

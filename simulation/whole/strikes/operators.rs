@@ -4,7 +4,7 @@
 //! Spare machines join one at a time with the next node ids, so the cluster never has fewer nodes than its topics have
 //! replicas.
 
-use super::super::{bank, compacted, queues};
+use super::super::{bank, by_key, compacted, queues};
 use super::restless::{self, Restless};
 use super::{now_us, Action, End, FaultClass, Happened, Log, Machine, Process, Stage, Strikes, Struck};
 use balsa::client::{Client, NewTopic, NodeMark, NodeState};
@@ -226,7 +226,7 @@ impl Strikes {
         }
         let mut topics: Vec<String> = self.logs.iter().map(|log| log.topic.clone()).collect();
         topics.dedup();
-        let with_own_operator = [compacted::TOPIC, bank::POSTINGS, bank::BALANCES, queues::DEAD_LETTERS];
+        let with_own_operator = [compacted::TOPIC, bank::POSTINGS, bank::BALANCES, by_key::TOPIC, queues::DEAD_LETTERS];
         topics.retain(|topic| self.options.retention_ms.is_some() && !with_own_operator.contains(&topic.as_str()));
         for topic in topics {
             let operator = self.restless();

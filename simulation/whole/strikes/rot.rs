@@ -189,6 +189,7 @@ fn class_of(path: &Path) -> &'static str {
         _ if name.starts_with("state-") => "state",
         _ if name.ends_with(".seg") => "segment",
         _ if name.ends_with(".snap") => "snapshot",
+        _ if name.ends_with(".keys") => "index",
         _ => "other",
     }
 }

@@ -1,0 +1,67 @@
+//! The operator of the indexed topic.
+
+use super::super::clients::by_hand::ask;
+use super::super::clients::fields::sent;
+use super::super::clients::{stubs, Client};
+use super::super::compacted::operator::{create_topic, trim, Settings};
+use super::super::options::Options;
+use super::super::stage::Stage;
+use super::{draw_key, PARTITIONS, TOPIC};
+use crate::rule;
+use balsa::common::wire::{self, index_status::State};
+use rand::Rng;
+
+pub const FENCE: &str = "writer";
+
+/// Creates the topic before the first fault.
+pub async fn create(options: &Options, stage: &Stage, client: &balsa::client::Client) -> Option<()> {
+    let settings = [("balsa.key.index", "murmur2"), ("balsa.key.index.forgets.keys", "true")];
+    let request = wire::CreateTopicRequest {
+        name: TOPIC.into(),
+        partitions: PARTITIONS,
+        replication: options.nodes,
+        compaction: Settings::ON_REQUEST.alteration().compaction.filter(|_| options.compacts_by_key),
+        settings: settings.map(|(name, value)| wire::Setting { name: name.into(), value: Some(value.into()) }).into(),
+        ..Default::default()
+    };
+    stage.lock().by_key = create_topic(stage, client, request).await?;
+    Some(())
+}
+
+pub async fn run(mut client: Client) {
+    while !client.stopped() {
+        client.think().await;
+        let log = draw_key(&mut client).log;
+        match client.rng.gen_range(0..12) {
+            0 => trim(&mut client, &log).await,
+            1..3 => remove_fences(&mut client).await,
+            3..5 => describe(&mut client).await,
+            _ => compact(&mut client, log.partition).await,
+        };
+    }
+}
+
+async fn compact(client: &mut Client, partition: u32) -> Option<()> {
+    client.began("operation.request-pass", &[]);
+    let (node, request) = (client.node(), wire::CompactPartitionRequest { topic: TOPIC.into(), partition });
+    ask(client, stubs::topics(node).compact_partition(request)).await.ok().map(drop)
+}
+
+async fn remove_fences(client: &mut Client) -> Option<()> {
+    client.began("operation.remove-fence", &[]);
+    let mut stub = stubs::log(client.node());
+    let listed = ask(client, stub.list_fences(sent(wire::ListFencesRequest { topic: TOPIC.into() }))).await.ok()?;
+    for wire::Fence { name, .. } in listed.fences {
+        ask(client, stub.remove_fence(sent(wire::RemoveFenceRequest { topic: TOPIC.into(), name }))).await.ok()?;
+    }
+    Some(())
+}
+
+async fn describe(client: &mut Client) -> Option<()> {
+    client.began("operation.describe-index", &[]);
+    let (node, request) = (client.node(), sent(wire::DescribeIndexRequest { topic: TOPIC.into() }));
+    let status = ask(client, stubs::topics(node).describe_index(request)).await.ok()?;
+    let is_usable = matches!(status.state(), State::Building | State::Ready);
+    client.expect(rule::KEY_LINEARIZABLE, is_usable, || format!("is told of the index of {TOPIC}: {status:?}"));
+    Some(())
+}
