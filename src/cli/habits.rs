@@ -29,7 +29,7 @@ const COMMAND_TIPS: &[(&str, &str, &str)] = &[
     ("kv get --keys-only", "kv list PREFIX", ""),
     ("kv get --print-value-only", "kv get KEY", ", which prints only the value"),
     ("lease|kv lease", "kv put KEY VALUE --lease 60s", " for a key that expires; `etcdctl lease` also works"),
-    ("elect -l|elect --listen", "elect NAME --leader", ", or `etcdctl elect -l` to follow changes"),
+    ("elect -l|elect --listen", "elect NAME --leader --follow", ""),
     ("defrag|compaction", "kv quota", " to see the space in use, which is reclaimed automatically"),
     ("member add", "start --join HOST:PORT", " on the new machine"),
     ("member remove", "node remove ID", ""),

@@ -1,28 +1,24 @@
 //! `balsa lock` and `balsa elect`: run a command on one machine at a time.
 //!
-//! The command receives a fencing token in its environment. If the lease is not renewed, the command and its descendants get
-//! SIGTERM when a fifth of it is left, and SIGKILL when a tenth is left, so they have exited before the next holder starts.
+//! The command receives a fencing token in its environment, and `child::leased` ends it before the next holder starts.
 //! The token guards against what no supervisor can stop, such as a write that a paused machine has already begun.
 
-use super::child::{self, Exit, Group, Supervised};
+use super::child::leased::{renewed, Ending, Leased};
+use super::child::{self, Group, Supervised};
 use super::exit::Failure;
 use super::fence::{NAME_ENV, TOKEN_ENV};
+use super::holders::{self, Subject};
+use super::shards::{self, Candidate, Shards};
 use super::{locks, signals, values, Common};
 use balsa_client::{Campaign, ClientError, KeyEntry, Keys, LockOptions, Outcome};
-use balsa_common::clock::Moment;
-use clap::Args;
-use futures::FutureExt;
+use clap::{ArgGroup, Args};
 use std::convert::Infallible;
-use std::future::Future;
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::pin::pin;
 use std::process::Command;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
-/// The longest time until the supervisor learns of a renewal.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
 
 /// Run a command while holding a distributed lock
@@ -51,23 +47,45 @@ pub(super) struct LockArgs {
 
 /// Campaign in an election and stay leader
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("purpose").args(["leader", "command"]))]
 #[command(after_help = "\
 Prints a line when elected, and stays leader until Ctrl-C or until COMMAND
 exits.
 
+With --shards, all workers of the election share the shards evenly, and COMMAND
+runs once for each shard that this worker holds. It gets BALSA_SHARD (from 0),
+BALSA_SHARDS, and the shard's fence in BALSA_LOCK_NAME and BALSA_LOCK_TOKEN.
+A shard's old command has exited before its new one starts. If a command exits
+by itself, the worker stops the others and exits with its code.
+
+--leader prints - where there is no leader, if it has --shards or --follow.
+With --follow, ? means that no node can confirm the leader.
+
 Examples:
   balsa elect scheduler $HOSTNAME
   balsa elect scheduler $HOSTNAME -- ./scheduler
-  balsa elect scheduler --leader")]
+  balsa elect scheduler --leader --follow
+  balsa elect billing --shards 6 -- ./bill.sh
+  balsa elect billing --shards 6 --leader")]
 pub(super) struct ElectArgs {
     /// The election's name
     name: String,
-    /// The value to publish as leader
-    #[arg(required_unless_present = "leader")]
+    /// The value to publish as leader; optional with --shards
+    #[arg(required_unless_present_any = ["leader", "shards"])]
     value: Option<String>,
     /// Only print the leader's value; exit with 3 if there is none
-    #[arg(long, conflicts_with_all = ["value", "wait", "lease", "command"])]
+    #[arg(long, conflicts_with_all = ["value", "wait", "lease", "grace"])]
     leader: bool,
+    /// With --leader: keep printing changes until Ctrl-C
+    #[arg(long, short, requires = "leader", conflicts_with_all = ["value", "command"])]
+    follow: bool,
+    /// Elect a leader for each of N shards
+    #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, 10_000))]
+    #[arg(requires = "purpose", conflicts_with = "wait")]
+    shards: Option<u32>,
+    /// Time from SIGTERM to SIGKILL when a shard is given up
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = values::duration, requires = "shards")]
+    grace: Duration,
     #[command(flatten)]
     holding: Holding,
     /// The command and its arguments
@@ -91,10 +109,22 @@ pub(super) async fn lock(common: &Common, args: LockArgs) -> Result<(), Failure>
 }
 
 pub(super) async fn elect(common: &Common, args: ElectArgs) -> Result<(), Failure> {
-    let Some(value) = args.value.as_ref().filter(|_| !args.leader) else {
-        return locks::print_leader(common, &args.name).await;
-    };
-    let place = enter(common, &args.name, value, &args.holding).await?;
+    let shards = args.shards.map(|count| Shards { name: args.name.clone(), count });
+    if args.leader {
+        return match (shards, args.follow) {
+            (None, false) => locks::print_leader(common, &args.name).await,
+            (None, true) => holders::follow(common, Subject::Election(args.name)).await,
+            (Some(shards), false) => holders::print_shards(common, shards).await,
+            (Some(shards), true) => holders::follow(common, Subject::Shards(shards)).await,
+        };
+    }
+    let value = args.value.unwrap_or_else(this_process);
+    if let Some(shards) = shards {
+        let candidate =
+            Candidate { shards, value, lease: args.holding.lease, grace: args.grace, command: args.command };
+        return shards::run(common, candidate).await;
+    }
+    let place = enter(common, &args.name, &value, &args.holding).await?;
     eprintln!("{value:?} is now the leader of election {:?}; its fencing token is {}", args.name, place.token());
     if !args.command.is_empty() {
         return hold(place, &args.name, &args.command).await;
@@ -106,11 +136,11 @@ pub(super) async fn elect(common: &Common, args: ElectArgs) -> Result<(), Failur
     }
 }
 
-fn lost(name: &str) -> Failure {
+pub(super) fn lost(name: &str) -> Failure {
     Failure::precondition(format!("{name} was lost: its lease was not renewed in time, or its key was deleted"))
 }
 
-fn interrupted(name: &str) -> Failure {
+pub(super) fn interrupted(name: &str) -> Failure {
     Failure::unavailable(format!("interrupted while waiting for {name}"))
 }
 
@@ -179,14 +209,17 @@ async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Fai
         biased;
         () = &mut stop => return Err(interrupted(name)),
         () = place.lost() => return Err(lost(name)),
-        () = renewed(&place) => {}
+        () = renewed(place.lease()) => {}
     }
     let mut supervisor = Supervised::command(command);
     supervisor.env(TOKEN_ENV, place.token().to_string()).env(NAME_ENV, name);
+    let stdin = io::stdin();
+    let group = if stdin.is_terminal() { Group::OfParent } else { Group::Own };
+    let leased = Leased { supervisor, input: stdin.as_fd(), group, lease: place.lease(), grace: None };
     child::adopt_orphans();
     let ending = tokio::select! {
         biased;
-        ending = run(supervisor, &place, stop) => ending,
+        ending = leased.run(stop, place.lost()) => ending,
         () = child::reap_children() => unreachable!("it never returns"),
     };
     let exit = match ending {
@@ -209,69 +242,4 @@ async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Fai
         true => Ok(()),
         false => Err(Failure::of_command(child::code_of(exit.status))),
     }
-}
-
-/// Waits until half of the lease is left. An outage may have used up more of it just before the lock was won.
-async fn renewed(place: &Campaign) {
-    let lease = place.lease();
-    while lease.expiry().saturating_sub(Moment::now().up) < lease.ttl() / 2 {
-        tokio::time::sleep(CHECK_INTERVAL_MAX.min(lease.ttl() / 20)).await;
-    }
-}
-
-enum Ending {
-    Exited(Exit),
-    /// The command was stopped for that reason, or may not have run alone.
-    Lost,
-    SupervisorDied,
-}
-
-/// Returns once the command and its descendants have exited. After `stop`, they may take their time while the lock is held.
-/// It prints nothing, because a blocked standard error would stop the renewals.
-async fn run(supervisor: Command, place: &Campaign, stop: impl Future<Output = ()>) -> io::Result<Ending> {
-    let lease = place.lease();
-    let tenth = lease.ttl() / 10;
-    let mut deadline = lease.expiry().saturating_sub(tenth);
-    let stdin = io::stdin();
-    let group = if stdin.is_terminal() { Group::OfParent } else { Group::Own };
-    let interrupted = CancellationToken::new();
-    let (mut running, _) = Supervised::start(supervisor, stdin.as_fd(), group, Some(deadline), interrupted.clone())?;
-    let stop = pin!(stop);
-    let mut stop = pin!(interrupted.run_until_cancelled(stop));
-    let mut lost = pin!(place.lost().fuse());
-    let (mut is_terminated, mut is_lost) = (false, false);
-    let exit = loop {
-        let until_terminate = deadline.saturating_sub(Moment::now().up + tenth);
-        let mut must_end = false;
-        tokio::select! {
-            biased;
-            // The next holder may be starting, so there is no time for SIGTERM.
-            () = &mut lost => {
-                is_lost = true;
-                running.kill();
-            }
-            _ = &mut stop, if !is_terminated => must_end = true,
-            exit = running.exited() => break exit,
-            () = tokio::time::sleep(until_terminate.min(tenth / 2).min(CHECK_INTERVAL_MAX)), if !is_lost => {
-                let renewed = lease.expiry().saturating_sub(tenth);
-                // Once the deadline has passed, the supervisor may have acted on it.
-                if renewed > deadline && Moment::now().up < deadline {
-                    deadline = renewed;
-                    running.kill_at(deadline);
-                }
-                is_lost = deadline <= Moment::now().up + tenth;
-                must_end = is_lost;
-            }
-        }
-        if must_end && !std::mem::replace(&mut is_terminated, true) {
-            running.terminate();
-        }
-    };
-    if matches!(exit, Ok(None)) {
-        child::kill_descendants().await;
-    }
-    if is_lost || place.is_lost() || deadline <= Moment::now().up {
-        return Ok(Ending::Lost);
-    }
-    Ok(exit?.map_or(Ending::SupervisorDied, Ending::Exited))
 }

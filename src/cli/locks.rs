@@ -4,6 +4,7 @@
 //! As in etcd, the oldest key below `NAME/` is the holder.
 
 use super::exit::Failure;
+use super::holders::{self, Subject};
 use super::json_record::texts;
 use super::output::{Format, Table};
 use super::Common;
@@ -20,41 +21,60 @@ const VALUE_CHARS_MAX: usize = 200;
 `balsa lock list` does the same. It reads all keys with the prefix, and needs
 permission for that. Locks of etcd's clients have no value, so HOLDER is -.
 
+--follow prints these columns with tabs, for each lock and then for each change.
+A released lock has dashes, and ? means that no node can confirm the holder.
+
 Examples:
   balsa locks
-  balsa locks jobs/ -o json")]
+  balsa locks jobs/ --follow -o json")]
 pub(super) struct LocksArgs {
     /// Only the names with this prefix
     prefix: Option<String>,
+    /// Keep printing changes until Ctrl-C
+    #[arg(long, short)]
+    follow: bool,
 }
 
-struct Held {
-    holder: KeyEntry,
-    waiting: usize,
+#[derive(PartialEq)]
+pub(super) struct Held {
+    pub holder: KeyEntry,
+    pub waiting: usize,
 }
 
 impl Held {
     /// `None` if nobody holds it.
     async fn read(keys: &Keys, name: &[u8]) -> Result<Option<Held>, ClientError> {
-        let mut entries = keys.read(&KeyRange::prefix([name, b"/"].concat()), None, None).await?.keys;
-        entries.sort_by_key(|entry| entry.created);
-        let waiting = entries.iter().skip(1).filter(|entry| lock_name(entry) == Some(name)).count();
-        Ok(entries.into_iter().next().map(|holder| Held { holder, waiting }))
+        let entries = keys.read(&KeyRange::prefix([name, b"/"].concat()), None, None).await?.keys;
+        Ok(Held::among(&entries, name))
     }
 
-    fn json(&self, name: &[u8]) -> Value {
-        let KeyEntry { value, lease, created, .. } = &self.holder;
-        let ([name, value], encoding) = texts([Some(name), Some(&value[..])]);
-        let mut line = json!({"name": name, "value": value, "lease": lease, "token": created, "waiting": self.waiting});
-        if let Some(encoding) = encoding {
-            line["encoding"] = json!(encoding);
-        }
-        line
+    /// From the keys below `NAME/`.
+    pub fn among(entries: &[KeyEntry], name: &[u8]) -> Option<Held> {
+        let holder = entries.iter().min_by_key(|entry| entry.created)?;
+        let waiting = entries.iter().filter(|entry| entry.key != holder.key && lock_name(entry) == Some(name)).count();
+        Some(Held { holder: holder.clone(), waiting })
     }
 }
 
+/// Without a holder, only the name is not null.
+pub(super) fn json_line(name: &[u8], held: Option<&Held>) -> Value {
+    let holder = held.map(|held| &held.holder);
+    let ([name, value], encoding) = texts([Some(name), holder.map(|holder| &holder.value[..])]);
+    let mut line = json!({
+        "name": name,
+        "value": value,
+        "lease": holder.map(|holder| holder.lease),
+        "token": holder.map(|holder| holder.created),
+        "waiting": held.map(|held| held.waiting),
+    });
+    if let Some(encoding) = encoding {
+        line["encoding"] = json!(encoding);
+    }
+    line
+}
+
 /// `None` if the key is not a contender's.
-fn lock_name(entry: &KeyEntry) -> Option<&[u8]> {
+pub(super) fn lock_name(entry: &KeyEntry) -> Option<&[u8]> {
     entry.key.strip_suffix(format!("/{:x}", entry.lease).as_bytes()).filter(|_| entry.lease != 0)
 }
 
@@ -63,12 +83,16 @@ pub(super) fn printable(bytes: &[u8]) -> String {
     String::from_iter(String::from_utf8_lossy(bytes).chars().take(VALUE_CHARS_MAX)).escape_debug().to_string()
 }
 
-fn unreadable(prefix: &str, error: ClientError) -> Failure {
+pub(super) fn unreadable(prefix: &str, error: ClientError) -> Failure {
     Failure::from(error).about_if_denied(&format!("cannot read the keys with prefix {prefix:?}"))
 }
 
 pub(super) async fn list(common: &Common, args: LocksArgs) -> Result<(), Failure> {
-    let (keys, prefix) = (common.client()?.keys(), args.prefix.unwrap_or_default());
+    let prefix = args.prefix.unwrap_or_default();
+    if args.follow {
+        return holders::follow(common, Subject::Locks(prefix)).await;
+    }
+    let keys = common.client()?.keys();
     let (mut lines, mut table) = (Vec::new(), Table::new(&["NAME", "HOLDER", "LEASE", "TOKEN", "WAITING"]));
     for name in names(&keys, &prefix).await.map_err(|error| unreadable(&prefix, error))? {
         // It may have been released meanwhile.
@@ -76,7 +100,7 @@ pub(super) async fn list(common: &Common, args: LocksArgs) -> Result<(), Failure
         let KeyEntry { value, lease, created, .. } = &held.holder;
         let holder = if value.is_empty() { "-".to_owned() } else { printable(value) };
         table.row(&[&printable(&name), &holder, &format!("{lease:016x}"), created, &held.waiting]);
-        lines.push(held.json(&name));
+        lines.push(json_line(&name, Some(&held)));
     }
     if lines.is_empty() && common.output != Format::Json {
         let which = if prefix.is_empty() { String::new() } else { format!(" with prefix {prefix:?}") };
@@ -100,7 +124,7 @@ pub(super) async fn print_leader(common: &Common, name: &str) -> Result<(), Fail
     let held = held.ok_or_else(|| Failure::not_found(format!("election {name:?} has no leader")))?;
     let mut out = common.out();
     match out.is_json() {
-        true => out.json(&held.json(name.as_bytes()))?,
+        true => out.json(&json_line(name.as_bytes(), Some(&held)))?,
         false => out.cells(&[&held.holder.value])?,
     }
     Ok(out.flush()?)

@@ -39,6 +39,7 @@ mod rights;
 mod ring;
 mod schemas;
 mod service;
+mod shards;
 mod shell;
 #[path = "../support/stand_in/mod.rs"]
 mod stand_in;

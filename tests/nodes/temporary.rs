@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 /// A `balsa up` whose nodes serve.
-struct Up {
+pub struct Up {
     child: Child,
     json: Value,
     dir: PathBuf,
 }
 
 impl Up {
-    fn temporary(scratch: &Scratch, options: &str) -> Up {
+    pub fn temporary(scratch: &Scratch, options: &str) -> Up {
         let mut command = Command::new(BALSA);
         Up::start(scratch, command.args(["up", "--temporary", "--timeout=5m"]).args(options.split_whitespace()))
     }
@@ -32,7 +32,7 @@ impl Up {
         Up { child, dir: json["dir"].as_str().unwrap_or_default().into(), json }
     }
 
-    fn addresses(&self) -> Vec<&str> {
+    pub fn addresses(&self) -> Vec<&str> {
         self.json["nodes"].as_array().unwrap().iter().map(|node| node["address"].as_str().unwrap()).collect()
     }
 
@@ -40,7 +40,7 @@ impl Up {
         self.json["nodes"].as_array().unwrap().iter().map(|node| node["pid"].as_u64().unwrap() as u32).collect()
     }
 
-    fn balsa(&self, line: &str) -> Output {
+    pub fn balsa(&self, line: &str) -> Output {
         let mut command = Command::new(BALSA);
         command.env("BALSA_SERVERS", self.addresses().join(",")).env("BALSA_CLUSTER_DIR", &self.dir);
         let credentials = self.json["credentials"].as_str().filter(|_| !line.starts_with("fault")); // it finds them
@@ -48,13 +48,13 @@ impl Up {
         command.args(line.split(' ')).output().unwrap()
     }
 
-    fn run(&self, line: &str) -> Output {
+    pub fn run(&self, line: &str) -> Output {
         let output = self.balsa(line);
         expect(&output, 0, &[]);
         output
     }
 
-    fn json(&self, line: &str) -> Value {
+    pub fn json(&self, line: &str) -> Value {
         json_lines(&self.run(&format!("{line} -o json"))).remove(0)
     }
 

@@ -4,6 +4,7 @@
 //! its own. On Linux the supervisor therefore becomes a subreaper, so that orphans stay its descendants.
 
 mod descendants;
+pub(crate) mod leased;
 mod supervised;
 pub(crate) mod supervisor;
 mod watchdog;
@@ -135,7 +136,7 @@ pub(crate) fn adopt_orphans() {
 }
 
 /// Kills all descendants of this process, except those of other users.
-pub(crate) async fn kill_descendants() {
+async fn kill_descendants() {
     let is_done = || {
         reap(|_, _| ());
         let reached = descendants().into_iter().filter(|it| kill_process(it.pid, Signal::KILL).is_ok());

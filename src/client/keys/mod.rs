@@ -4,6 +4,7 @@
 //! changed the key since.
 
 mod bulk;
+mod claims;
 #[cfg(all(feature = "server", not(madsim)))]
 mod import;
 mod lease;
