@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Local cluster", &["up", "down", "logs", "fault"]),
     ("Setup", &["init", "config", "start"]),
     ("Cluster", &["status", "node", "partition", "leaders", "clients", "quota", "archive"]),
-    ("Backup and recovery", &["backup", "restore", "mirror", "recover", "verify", "inspect"]),
+    ("Backup and recovery", &["backup", "restore", "mirror", "recover", "receipt", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights", "whoami"]),
     ("Tools", &["schema", "sim", "bench", "machine", "completions"]),
 ];

@@ -46,6 +46,7 @@ mod observer;
 mod outage;
 mod partition;
 mod quota;
+mod receipt;
 mod recover;
 mod requeue;
 mod restore;
@@ -128,6 +129,7 @@ enum CliCommand {
     Mirror(Box<balsa_mirror::MirrorArgs>),
     Archive(archive::ArchiveArgs),
     Recover(recover::RecoverArgs),
+    Receipt(receipt::ReceiptArgs),
     Inspect(inspect::InspectArgs),
     Bench(bench::BenchArgs),
     Certificate(certificate::CertificateArgs),
@@ -249,6 +251,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Backup(args) => backup::run(common, args).await,
         CliCommand::Restore(args) => restore::run(common, args).await,
         CliCommand::Recover(args) => recover::run(common, args).await,
+        CliCommand::Receipt(args) => receipt::run(common, args).await,
         CliCommand::Archive(args) => Box::pin(archive::run(common, args)).await,
         CliCommand::Mirror(args) => balsa_mirror::run(common, *args).await,
         CliCommand::Inspect(args) => inspect::run(common, args).await,

@@ -47,6 +47,8 @@ mod nodes;
 mod producer;
 mod queues;
 mod quotas;
+#[cfg(not(madsim))]
+mod receipts;
 mod recovery;
 #[cfg(all(feature = "server", not(madsim)))]
 mod requeue;
@@ -87,6 +89,8 @@ pub use producer::{Deliveries, Delivery, Outgoing, Producer, ProducerOptions, Se
 pub use queues::Polled;
 pub use queues::{Acknowledged, Job, Worker};
 pub use quotas::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
+#[cfg(not(madsim))]
+pub use receipts::ReceiptState;
 #[doc(hidden)]
 pub use recovery::LogPiece;
 #[cfg(all(feature = "server", not(madsim)))]

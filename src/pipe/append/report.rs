@@ -26,6 +26,11 @@ struct Line<'a> {
     hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<u32>,
+    /// `balsa receipt` must know that the term and the hash are those of a retry, and needs its time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    repeated: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timestamp: Option<u64>,
 }
 
 pub(super) struct Printer {
@@ -41,7 +46,7 @@ impl Printer {
     }
 
     pub(super) fn print(&mut self, receipt: &Receipt) -> std::io::Result<()> {
-        let Receipt { partition, offset, count, term, hash, .. } = receipt;
+        let Receipt { partition, offset, count, term, hash, timestamp, repeated } = receipt;
         if self.out.is_json() {
             self.out.json(&Line {
                 topic: &self.topic,
@@ -50,6 +55,8 @@ impl Printer {
                 term: term.0,
                 hash: hash.to_string(),
                 count: (!self.single).then_some(*count),
+                repeated: *repeated,
+                timestamp: repeated.then_some(timestamp.0),
             })?;
         } else if self.verbose {
             let (topic, end) = (&self.topic, offset.plus(u64::from(*count)));

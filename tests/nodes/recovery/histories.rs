@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 /// Restores in the place of a cluster of one node, at its addresses.
-async fn restore_over(old: &mut Cluster, options: &str, name: &str) -> Cluster {
+pub(super) async fn restore_over(old: &mut Cluster, options: &str, name: &str) -> Cluster {
     old.nodes[0].kill();
     let mut new = Cluster::laid_out(name, 1);
     (new.nodes[0].config, new.nodes[0].client) = (old.nodes[0].config.clone(), old.nodes[0].client);

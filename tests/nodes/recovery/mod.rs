@@ -5,6 +5,7 @@ mod directories;
 mod histories;
 pub mod large;
 mod lost;
+mod receipts;
 mod released;
 mod topics;
 

@@ -63,6 +63,7 @@ transcripts!(
     nodes,
     quotas,
     read,
+    receipts,
     recovery,
     schemas,
     shell,
