@@ -89,7 +89,7 @@ def python(files: list[Path]) -> Iterator[str]:
     options = "--strict --follow-imports=silent --ignore-missing-imports --allow-untyped-calls --no-warn-return-any"
     options += " --allow-untyped-decorators --allow-subclassing-any"
     for file in without_tests(files):  # one by one, because scripts share module names
-        os.environ["MYPYPATH"] = f"{file.parent}:packaging/python/src"
+        os.environ["MYPYPATH"] = f"{file.parent}:packaging/python/src:packaging/python-client/src"
         yield from check(tool("venv/bin/mypy"), *options.split(), "--cache-dir", os.devnull, file)
 
 
