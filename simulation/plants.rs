@@ -1905,7 +1905,7 @@ pub const FOUND_WITH_FOCUS: &[(&str, Focus, &[FaultClass])] = &[
     ("condition-ignores-an-open-transaction", Focus::ByKey, &[]),
     ("key-read-from-a-stale-replica", Focus::ByKey, &[FaultClass::SplitBrain]),
     ("lagging-index-trusted", Focus::ByKey, &[]),
-    ("damaged-index-trusted", Focus::ByKey, &[FaultClass::RotBit]),
+    ("damaged-index-trusted", Focus::ByKey, &[]),
     ("key-compared-by-its-hash", Focus::ByKey, &[]),
     ("misplaced-key-accepted", Focus::ByKey, &[]),
 ];

@@ -83,6 +83,8 @@ pub enum Happened {
     Disconnect { nodes: [u32; 2], ms: u64 },
     /// A client asks for a node's disk to read slowly for a while.
     SlowReads { node: u32, ms: u64 },
+    /// A client asks for a bit to be flipped in each index file of a node, which keeps running.
+    DamageIndexes { node: u32 },
     /// The event has come that a meeting waited for.
     Came { meeting: Meeting, node: u32, group: GroupId },
 }

@@ -340,6 +340,7 @@ impl Strikes {
             Happened::AsksProgress { node } => self.awaits_keys(node),
             Happened::Disconnect { nodes, ms } => self.disconnect(nodes, ms),
             Happened::SlowReads { node, ms } => self.delay_reads(node, ms),
+            Happened::DamageIndexes { node } => self.damage_indexes(node),
             Happened::Came { meeting, node, group } => self.came(meeting, node, group),
             Happened::EndAll { end } => {
                 for machine in self.machines.clone() {

@@ -70,7 +70,7 @@ fn draw(client: &mut Client, key: Key, expected: Option<KeyVersion>, session: u6
 
 /// `None` unless the response settles the request.
 async fn attempt(client: &mut Client, append: &mut Append) -> Option<()> {
-    let Append { key, expected, number, .. } = &*append;
+    let (key, expected, number) = (&append.key, &append.expected, &append.number);
     client.began("operation.append-to-key", &[*number]);
     let node = client.node();
     let response = ask(client, stubs::records(node).append_to_key(sent(append.request.clone()))).await;

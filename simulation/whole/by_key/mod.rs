@@ -6,7 +6,7 @@
 //! | `conditions` | appends with conditions, retries, and sends late copies |
 //! | `lookups` | reads a key's newest record and its history |
 //! | `writers` | append without a condition, also in transactions and to the wrong partition |
-//! | `operator` | creates the topic, trims and compacts it, and manages its fences |
+//! | `operator` | creates the topic, trims and compacts it, manages its fences, and damages its index files |
 
 pub mod conditions;
 pub mod lookups;

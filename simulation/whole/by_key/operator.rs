@@ -4,6 +4,7 @@ use super::super::clients::by_hand::ask;
 use super::super::clients::fields::sent;
 use super::super::clients::{stubs, Client};
 use super::super::compacted::operator::{create_topic, trim, Settings};
+use super::super::machine::Happened;
 use super::super::options::Options;
 use super::super::stage::Stage;
 use super::{draw_key, PARTITIONS, TOPIC};
@@ -36,6 +37,10 @@ pub async fn run(mut client: Client) {
             0 => trim(&mut client, &log).await,
             1..3 => remove_fences(&mut client).await,
             3..5 => describe(&mut client).await,
+            5 => {
+                let node = client.node();
+                client.shared.tell.send(Happened::DamageIndexes { node }).ok()
+            }
             _ => compact(&mut client, log.partition).await,
         };
     }

@@ -52,6 +52,18 @@ impl Strikes {
         Some((node, text))
     }
 
+    /// An index is derived data, so any number of nodes may lose theirs.
+    pub(super) fn damage_indexes(&mut self, node: u32) {
+        let disk = self.machine(node).disk();
+        for path in disk.files().into_iter().filter(|path| class_of(path) == "index") {
+            let position = self.rng.gen_range(0..disk.content(&path).map_or(1, |content| used(&content)));
+            if disk.flip(&path, position, 1) {
+                self.stage.hit("rot.index");
+                self.event(node, "rot", || format!("{} byte {position}", path.display()));
+            }
+        }
+    }
+
     /// A file that may be needed to do without this one: one beside it, or a segment for the journal and the other way
     /// round. Without the marks, or with too many damaged, rot in the journal may be taken for a torn write.
     fn partner(&mut self, path: &Path, files: &[PathBuf]) -> Option<PathBuf> {

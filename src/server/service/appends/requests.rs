@@ -110,9 +110,9 @@ impl Appends<'_> {
         let mut query = KeyQuery { key: key.clone(), history_from: None, is_stale, omits_record: true };
         loop {
             let found = self.service.indexes().find(target, &query, false).await?;
-            let verdict = match found.is_in_transaction {
-                true => Verdict::InTransaction,
-                false if condition.holds_for(found.version) => Verdict::Holds,
+            let verdict = match condition.holds_for(found.version) {
+                true if found.is_in_transaction => Verdict::InTransaction,
+                true => Verdict::Holds,
                 false => Verdict::Fails,
             };
             if verdict == Verdict::Holds || !query.is_stale {
