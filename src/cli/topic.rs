@@ -162,8 +162,9 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             let (afterwards, at_once): (Vec<_>, Vec<_>) = local.settings().partition(|_| no_compact);
             config.extend(at_once);
             config.extend(no_index.then(|| (balsa_state::catalog::KEY_INDEX.into(), Some("none".into()))));
+            let present = if rules.has_index() { client.describe_topic(&topic).await?.index } else { None };
             // An index needs the retention to be gone, and the partitions to be there.
-            let (last, first): (Vec<_>, Vec<_>) = rules.settings().partition(|_| rules.has_index());
+            let (last, first): (Vec<_>, Vec<_>) = rules.settings(present).partition(|_| rules.has_index());
             config.extend(first);
             let limits = partitions.is_some() || batch_bytes_max.is_some();
             let keeps = kept.retention.or(kept.retention_bytes).is_some() || compaction.is_some();

@@ -64,7 +64,7 @@ impl CreateArgs {
             return Err(Failure::usage("the compaction options have no effect without --compact"));
         }
         let has_time = self.kept.retention.is_some() || self.config.iter().any(|(name, _)| name == "retention.ms");
-        let settings = self.config.iter().cloned().chain(self.local.settings()).chain(self.rules.settings());
+        let settings = self.config.iter().cloned().chain(self.local.settings()).chain(self.rules.settings(None));
         Ok(NewTopic {
             partitions: Some(self.partitions),
             replication: self.replication,

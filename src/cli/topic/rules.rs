@@ -19,8 +19,8 @@ pub(super) struct RuleArgs {
     ///
     /// Producers must then partition by one hash: murmur2 (the default, as in Java), crc32 (librdkafka) or fnv1a (Sarama).
     /// The topic cannot get more partitions.
-    #[arg(long, value_name = "HASH", num_args = 0..=1, require_equals = true, default_missing_value = "murmur2")]
-    index: Option<Partitioner>,
+    #[arg(long, value_name = "HASH", num_args = 0..=1, require_equals = true)]
+    index: Option<Option<Partitioner>>,
     /// Allow retention and trims in an indexed topic
     ///
     /// A key whose records are gone is absent, and can be claimed again.
@@ -35,9 +35,10 @@ pub(super) struct RuleArgs {
 }
 
 impl RuleArgs {
-    pub fn settings(&self) -> impl Iterator<Item = Setting> {
+    /// Without a hash, `--index` keeps the one that the topic has.
+    pub fn settings(&self, present: Option<Partitioner>) -> impl Iterator<Item = Setting> {
         let values = [
-            (KEY_INDEX, self.index.map(|partitioner| partitioner.to_string())),
+            (KEY_INDEX, self.index.map(|named| named.or(present).unwrap_or(Partitioner::Murmur2).to_string())),
             (FORGETS_KEYS, self.forget_keys.then(|| "true".into())),
             (REQUIRED_FENCE, self.require_fence.clone()),
             (RETRY_PERIOD, self.retry_period.map(|ms| ms.to_string())),

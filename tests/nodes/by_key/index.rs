@@ -54,6 +54,10 @@ async fn an_existing_topic_is_indexed_only_if_its_keys_are_in_their_partitions()
         assert!(refused.contains("index"), "{forbidden}: {refused}");
     }
 
+    done(&cluster, "topic create other-hash --partitions 3 --index=crc32");
+    done(&cluster, "topic alter other-hash --index");
+    assert!(done(&cluster, "topic describe other-hash").contains("crc32"));
+
     done(&cluster, "topic alter t --no-index");
     fill(&cluster, 100, "-p 0");
     assert!(!run(&cluster, "topic alter t --index").status.success());
