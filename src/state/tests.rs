@@ -59,7 +59,7 @@ fn all_of<const N: usize>(ranges: [RangeInclusive<u8>; N]) -> Vec<u8> {
 #[test]
 fn a_full_disk_knows_every_kind_of_command() {
     // Appends of each protocol and sessions; new topics and partitions; puts and leases.
-    let adding = [1, 2, 7, 10, 19, 27, 28, 29, 32, 34, 39, 67, 68, 77, 78, 86, 109, 114, 129, 132, 137];
+    let adding = [1, 2, 7, 10, 19, 27, 28, 29, 32, 34, 39, 40, 41, 67, 68, 77, 78, 86, 109, 114, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
     // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases; ends of transactions.
     let vital = [
@@ -68,6 +68,7 @@ fn a_full_disk_knows_every_kind_of_command() {
         20..=20,
         23..=23,
         30..=31,
+        43..=44,
         65..=66,
         69..=76,
         79..=85,
@@ -95,7 +96,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
     assert!(all_of([18..=22, 138..=139, 200..=210]).iter().all(|kind| of(4).contains(kind)));
     assert!([29, 30, 31, 117, 213].iter().all(|kind| of(5).contains(kind)));
-    assert!([34, 35, 37, 38, 88, 254].iter().all(|kind| of(7).contains(kind)));
+    assert!([34, 35, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 88, 254].iter().all(|kind| of(7).contains(kind)));
     assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
 }
 
@@ -337,7 +338,7 @@ fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
 fn each_bound_is_known_by_its_own_number() {
     let of_partition = (0..99).filter_map(|code| Some((code, partition::Bound::from_code(code)? as u64)));
     let of_catalog = (0..99).filter_map(|code| Some((code, catalog::Bound::from_code(code)? as u64)));
-    assert!(of_partition.chain(of_catalog).eq((1..=10).chain(33..=39).map(|code| (code, code))));
+    assert!(of_partition.chain(of_catalog).eq((1..=11).chain(33..=39).map(|code| (code, code))));
 }
 
 #[test]

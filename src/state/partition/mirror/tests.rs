@@ -113,7 +113,7 @@ fn guards_have_their_golden_bytes_and_need_level_7() {
     let fences = [&count(1)[..], &[1, 0, b'f'], &number].concat();
     let sessions = [&count(1)[..], &[1, 0, b's'], &number, &number, &[0; 9]].concat();
     let encoded = MirrorCommand::Guard { guards: source_of(3).partition.guards(), pages: 0 }.encoded();
-    assert_eq!(encoded, [&[38][..], &fences, &sessions, &[0; 12]].concat());
+    assert_eq!(encoded, [&[38][..], &[0; 8], &fences, &sessions, &[0; 16]].concat());
     assert_eq!(PartitionCommand::level_of(&encoded), Some(Level(7)));
     assert!((9..encoded.len()).all(|end| Guards::decode(&encoded.slice(9..end)).is_err()));
 }
