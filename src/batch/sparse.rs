@@ -51,18 +51,40 @@ impl OpenBatch {
 
     /// All records, or an error. Unlike [`records`](super::records), it never stops early.
     pub fn records(&self) -> Result<Vec<StoredRecord<'_>>, PackedError> {
+        let mut at = HEADER_LEN;
+        (0..self.header.summary().count).map(|number| self.read(&mut at, number)).collect()
+    }
+
+    /// The record at an offset, unless compaction has removed it.
+    pub fn record_at(&self, offset: Offset) -> Result<Option<StoredRecord<'_>>, PackedError> {
         let (mut at, summary) = (HEADER_LEN, self.header.summary());
-        let record = |number| {
-            let span = read_record(&self.plain, &mut at, number)?;
-            Ok(StoredRecord {
-                offset: summary.base_offset.plus(span.offset_delta.max(0) as u64),
-                is_tombstone: span.key.is_some() && span.value.is_none(),
-                key: span.key.map(|key| &self.plain[key]),
-                timestamp_delta: span.timestamp_delta,
-                body: &self.plain[span.body_at..at],
-            })
-        };
-        (0..summary.count).map(record).collect()
+        let Some(delta) = offset.0.checked_sub(summary.base_offset.0) else { return Ok(None) };
+        // So many records are before it even if all gaps are, and only their lengths are read.
+        let gaps = (i64::from(self.header.last_offset_delta) + 1 - i64::from(summary.count)).max(0) as u64;
+        let skipped = delta.saturating_sub(gaps).min(summary.count.into()) as u32;
+        for number in 0..skipped {
+            let len = varint::read_i32(&self.plain, &mut at).and_then(|len| usize::try_from(len).ok());
+            at += len.ok_or(BatchError::RecordBroken { number, what: "length" })?;
+        }
+        for number in skipped..summary.count {
+            let record = self.read(&mut at, number)?;
+            if record.offset >= offset {
+                return Ok((record.offset == offset).then_some(record));
+            }
+        }
+        Ok(None)
+    }
+
+    #[inline]
+    fn read(&self, at: &mut usize, number: u32) -> Result<StoredRecord<'_>, PackedError> {
+        let span = read_record(&self.plain, at, number)?;
+        Ok(StoredRecord {
+            offset: self.header.summary().base_offset.plus(span.offset_delta.max(0) as u64),
+            is_tombstone: span.key.is_some() && span.value.is_none(),
+            key: span.key.map(|key| &self.plain[key]),
+            timestamp_delta: span.timestamp_delta,
+            body: &self.plain[span.body_at..*at],
+        })
     }
 
     /// The producer's timestamp of one of its records, if it has one.
@@ -248,6 +270,22 @@ mod tests {
         let mut batch = BytesMut::from(builder.build());
         batch::stamp(&mut batch, Offset(rng.gen_range(0..1 << 50)), Term(7));
         batch.freeze()
+    }
+
+    #[test]
+    fn a_record_is_found_by_its_offset_among_any_gaps() {
+        for seed in 0..100 {
+            let rng = &mut StdRng::seed_from_u64(seed);
+            let (original, share) = (random_batch(rng), rng.gen_range(0.5..1.2_f64).min(1.0));
+            let open = OpenBatch::of(&original).unwrap();
+            let kept = Vec::from_iter(open.records().unwrap().into_iter().filter(|_| rng.gen_bool(share)));
+            let Some(thinned) = open.with_only(&kept).pop() else { continue };
+            let (thinned, offsets) = (OpenBatch::of(&thinned).unwrap(), offsets_of(&original).unwrap());
+            for offset in (offsets.start.0 - 1..=offsets.end.0).map(Offset) {
+                let expected = kept.iter().find(|record| record.offset == offset).map(|record| record.body);
+                assert_eq!(thinned.record_at(offset).unwrap().map(|record| record.body), expected, "seed {seed}");
+            }
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@ use bytes::Bytes;
 /// Lookups that a trim, a compaction pass or a merge may overtake.
 const TRIES: usize = 8;
 /// A larger batch, or a compressed one, is searched on a background thread.
-const INLINE_BYTES_MAX: usize = 128 << 10;
+const INLINE_BYTES_MAX: usize = 512 << 10;
 /// What a read is expected to take of the node's memory, until its size is known.
 const EXPECTED_BYTES: usize = 4 << 10;
 /// The candidates that one response of a history reads.
@@ -239,11 +239,10 @@ impl Search<'_> {
 /// The record at an offset of a batch, as a batch of its own.
 fn pick(read: &ReadBatch, offset: Offset, key: &[u8]) -> Result<Candidate, PackedError> {
     let open = OpenBatch::of(&read.batch)?;
-    let records = open.records()?;
-    let Ok(at) = records.binary_search_by_key(&offset, |record| record.offset) else { return Ok(Candidate::Removed) };
-    if records[at].key != Some(key) {
+    let Some(record) = open.record_at(offset)? else { return Ok(Candidate::Removed) };
+    if record.key != Some(key) {
         return Ok(Candidate::Void);
     }
-    let read = read.with_batch(open.excerpt(&records[at..=at]).remove(0));
-    Ok(Candidate::Committed { read, is_tombstone: records[at].is_tombstone })
+    let read = read.with_batch(open.excerpt(std::slice::from_ref(&record)).remove(0));
+    Ok(Candidate::Committed { read, is_tombstone: record.is_tombstone })
 }
