@@ -1831,6 +1831,34 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::KEY_LINEARIZABLE,
     },
+    Plant {
+        name: "compacted-records-not-indexed",
+        what: "an index that is built again skips the records that compaction has rewritten",
+        incident: "a derived index that is rebuilt from only a part of its source",
+        worlds: WHOLE,
+        found_by: rule::KEY_LINEARIZABLE,
+    },
+    Plant {
+        name: "version-is-only-an-offset",
+        what: "a version from another history matches the record that now has its offset",
+        incident: "Kafka, KIP-320: after a truncation an offset names another record",
+        worlds: WHOLE,
+        found_by: rule::KEY_LINEARIZABLE,
+    },
+    Plant {
+        name: "added-partition-lacks-the-fence",
+        what: "a partition that is added later accepts a token that its topic has fenced",
+        incident: "Balsa 0.6.0",
+        worlds: WHOLE,
+        found_by: rule::AS_MODELLED,
+    },
+    Plant {
+        name: "fence-raised-before-transactions-end",
+        what: "raising a fence returns while an earlier holder's transaction can still commit",
+        incident: "Kleppmann, How to do distributed locking, 2016: the delayed write",
+        worlds: WHOLE,
+        found_by: rule::AS_MODELLED,
+    },
 ];
 
 /// Those that are hunted in short runs, each of which ends with a disaster.
@@ -1908,4 +1936,8 @@ pub const FOUND_WITH_FOCUS: &[(&str, Focus, &[FaultClass])] = &[
     ("damaged-index-trusted", Focus::ByKey, &[]),
     ("key-compared-by-its-hash", Focus::ByKey, &[]),
     ("misplaced-key-accepted", Focus::ByKey, &[]),
+    ("compacted-records-not-indexed", Focus::ByKey, &[]),
+    ("version-is-only-an-offset", Focus::ByKey, &[]),
+    ("added-partition-lacks-the-fence", Focus::ByKey, &[]),
+    ("fence-raised-before-transactions-end", Focus::ByKey, &[]),
 ];

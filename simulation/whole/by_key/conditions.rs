@@ -3,13 +3,13 @@
 use super::super::clients::by_hand::ask;
 use super::super::clients::fields::sent;
 use super::super::clients::{stubs, Client};
+use super::fences::FENCE;
 use super::model::{moment, parse, Model};
-use super::operator::FENCE;
 use super::{draw_key, lookups, Key, TOPIC};
 use crate::rule;
 use balsa::common::limits::IDEMPOTENCY_KEY_KEPT_MS;
 use balsa::common::wire::{self, append_to_key_request::Condition};
-use balsa::ids::KeyVersion;
+use balsa::ids::{KeyVersion, TimestampMs};
 use rand::Rng;
 
 const TRIES: usize = 4;
@@ -38,6 +38,10 @@ pub async fn run(mut client: Client) {
         // Some claim the key without reading it, as for a unique name.
         let expected = if client.rng.gen_bool(0.2) { Some(None) } else { lookups::newest(&mut client, &key).await };
         let Some(expected) = expected else { continue };
+        // As after a restore, where another record has that offset.
+        let is_of_other_history = client.rng.gen_bool(0.05);
+        let expected =
+            expected.map(|it| KeyVersion { time: TimestampMs(it.time.0 - u64::from(is_of_other_history)), ..it });
         let mut append = draw(&mut client, key, expected, session);
         for _ in 0..TRIES {
             if attempt(&mut client, &mut append).await.is_some() {

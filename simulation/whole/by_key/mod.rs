@@ -6,9 +6,11 @@
 //! | `conditions` | appends with conditions, retries, and sends late copies |
 //! | `lookups` | reads a key's newest record and its history |
 //! | `writers` | append without a condition, also in transactions and to the wrong partition |
-//! | `operator` | creates the topic, trims and compacts it, manages its fences, and damages its index files |
+//! | `operator` | creates the topic, trims and compacts it, and damages its index files |
+//! | `fences` | checks what raising a fence promises |
 
 pub mod conditions;
+mod fences;
 pub mod lookups;
 mod model;
 pub mod operator;

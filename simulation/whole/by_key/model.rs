@@ -66,6 +66,12 @@ impl Model {
         newest.is_some_and(|(record, fate)| matches!(fate, Fate::Open { .. }) && record.offset >= self.trimmed)
     }
 
+    /// The offset of a record from before a moment, of any key, whose transaction is still open.
+    pub fn still_open_from(&self, moment: usize) -> Option<usize> {
+        let fates = fates(&self.raw);
+        (self.trimmed as usize..moment).find(|offset| matches!(fates[*offset], Fate::Open { .. }))
+    }
+
     /// Whether these offsets were the key's history at some moment. Compaction leaves only the newest value.
     pub fn had_history_since(&self, offsets: &[u64], began: usize, is_compacted: bool) -> bool {
         (began..=self.raw.len()).any(|moment| {

@@ -7,12 +7,10 @@ use super::super::compacted::operator::{create_topic, trim, Settings};
 use super::super::machine::Happened;
 use super::super::options::Options;
 use super::super::stage::Stage;
-use super::{draw_key, PARTITIONS, TOPIC};
+use super::{draw_key, fences, PARTITIONS, TOPIC};
 use crate::rule;
 use balsa::common::wire::{self, index_status::State};
 use rand::Rng;
-
-pub const FENCE: &str = "writer";
 
 /// Creates the topic before the first fault.
 pub async fn create(options: &Options, stage: &Stage, client: &balsa::client::Client) -> Option<()> {
@@ -35,8 +33,10 @@ pub async fn run(mut client: Client) {
         let log = draw_key(&mut client).log;
         match client.rng.gen_range(0..12) {
             0 => trim(&mut client, &log).await,
-            1..3 => remove_fences(&mut client).await,
-            3..5 => describe(&mut client).await,
+            1 => fences::remove_all(&mut client).await,
+            2 => fences::raise(&mut client).await,
+            3 => fences::add_partition(&mut client).await,
+            4 => describe(&mut client).await,
             5 => {
                 let node = client.node();
                 client.shared.tell.send(Happened::DamageIndexes { node }).ok()
@@ -50,16 +50,6 @@ async fn compact(client: &mut Client, partition: u32) -> Option<()> {
     client.began("operation.request-pass", &[]);
     let (node, request) = (client.node(), wire::CompactPartitionRequest { topic: TOPIC.into(), partition });
     ask(client, stubs::topics(node).compact_partition(request)).await.ok().map(drop)
-}
-
-async fn remove_fences(client: &mut Client) -> Option<()> {
-    client.began("operation.remove-fence", &[]);
-    let mut stub = stubs::log(client.node());
-    let listed = ask(client, stub.list_fences(sent(wire::ListFencesRequest { topic: TOPIC.into() }))).await.ok()?;
-    for wire::Fence { name, .. } in listed.fences {
-        ask(client, stub.remove_fence(sent(wire::RemoveFenceRequest { topic: TOPIC.into(), name }))).await.ok()?;
-    }
-    Some(())
 }
 
 async fn describe(client: &mut Client) -> Option<()> {

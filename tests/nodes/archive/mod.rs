@@ -77,6 +77,26 @@ fn batch(bytes: usize) -> bytes::Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_index_covers_archived_records_and_never_calls_them_absent() {
+    let store = Store::start();
+    let mut site = Site::with_topic(&store).await;
+    site.done("topic alter t --retention none --index");
+    for key in ["a", "b", "c"] {
+        site.done(&format!("key put t {key} {}", key.repeat(9_000)));
+    }
+    site.await_eviction();
+    site.restart("/bin/rm -rf $0/indexes");
+    let found = wait_for("the index", || Some(site.output("key get t a")).filter(|it| it.status.success()));
+    assert_eq!(printed(&found).trim_end(), "a".repeat(9_000));
+
+    store.objects().retain(|key, _| !key.ends_with(".seg"));
+    site.restart("/bin/rm -rf $0/indexes");
+    let get = || http::whole_answer(site.0.nodes[0].client, "GET", "/topics/t/keys/a", "connection: close\r\n", "");
+    let (status, _, body) = wait_for("the index to be tried", || get().filter(|it| it.2.contains("index")));
+    assert_eq!(status, 503, "{body}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_is_rebuilt_from_the_bucket_alone_with_its_offsets_and_only_committed_records() {
     let store = Store::start();
     let (old, mut committed) = (Site::with_topic(&store).await, Vec::new());
