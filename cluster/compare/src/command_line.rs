@@ -16,9 +16,10 @@ For each peer its cluster and Balsa's are started, and loaded in turns, round by
 removed. The table goes to standard output, progress to standard error. A peer that is not installed is named and skipped.
 
 Peers: bound, etcd, kafka, kafka-default. The last one acknowledges before it syncs.
-A second Balsa can be the peer: balsa-one has one partition, and balsa-other runs the binary given by --other-balsa.
-Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, keys-64, keys-1000, watch-1000, kafka-100,
-kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024, rdkafka-keys, rdkafka, e2e-keys, e2e.
+A second Balsa can be the peer: balsa-one has one partition and no index, and balsa-other runs the binary given by --other-balsa.
+Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, keys-64, keys-1000, watch-1000, swap-64,
+lookup-64, kafka-100, kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024, rdkafka-keys, rdkafka,
+e2e-keys, e2e.
 
 Examples:
   balsa-compare --balsa target/dist/balsa
@@ -69,6 +70,9 @@ pub struct Options {
     /// Partitions of Balsa's and Kafka's topics, and of the bound; etcd has one log
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub partitions: u32,
+    /// Give Balsa's topics a key index; those of swap-64 and lookup-64 always have one
+    #[arg(long)]
+    pub index: bool,
     /// Measure from kill -9 of the leader to the next acknowledged append, and nothing else
     #[arg(long)]
     pub failover: bool,

@@ -74,8 +74,8 @@ impl Lane for Puts {
             return Ok(());
         }
         let puts = (0..self.batch).map(|_| messages::Operation { put: Some(self.put()) }).collect();
-        let done: messages::TxnDone =
-            call(&self.channel, "/etcdserverpb.KV/Txn", messages::Txn { success: puts }).await?;
+        let request = messages::Txn { compare: Vec::new(), success: puts };
+        let done: messages::TxnDone = call(&self.channel, "/etcdserverpb.KV/Txn", request).await?;
         done.succeeded.then_some(()).ok_or_else(|| Failure::Failed("etcd did not carry out a transaction".to_string()))
     }
 }
@@ -153,20 +153,20 @@ pub async fn leader_of(channels: &[Channel]) -> Result<usize, Failure> {
     Err(Failure::Failed("etcd has no leader".to_string()))
 }
 
-async fn call<Q, A>(channel: &Channel, path: &'static str, request: Q) -> Result<A, Failure>
+pub(crate) async fn call<Q, A>(channel: &Channel, path: &'static str, request: Q) -> Result<A, Failure>
 where
     Q: prost::Message + 'static,
     A: prost::Message + Default + 'static,
 {
     let mut client = Grpc::new(channel.clone());
-    client.ready().await.map_err(|error| Failure::of("etcd", error))?;
-    let path = PathAndQuery::from_static(path);
-    let answer = client.unary(tonic::Request::new(request), path, ProstCodec::default()).await;
-    Ok(answer.map_err(|status| Failure::of("etcd", status))?.into_inner())
+    client.ready().await.map_err(|error| Failure::of(path, error))?;
+    let answer =
+        client.unary(tonic::Request::new(request), PathAndQuery::from_static(path), ProstCodec::default()).await;
+    Ok(answer.map_err(|status| Failure::of(path, status))?.into_inner())
 }
 
 /// The few messages of etcd's that we need, with its field numbers. What we don't name is skipped when it comes.
-mod messages {
+pub(crate) mod messages {
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Nothing {}
 
@@ -185,15 +185,40 @@ mod messages {
         pub put: Option<Put>,
     }
 
-    /// A transaction without conditions: what it does on success is done.
+    /// A linearizable read of one key.
+    #[derive(Clone, PartialEq, prost::Message)]
+    pub struct Range {
+        #[prost(string, tag = "1")]
+        pub key: String,
+    }
+
+    /// The `target` of a comparison with the revision of a key's last change, which is 0 if the key is absent.
+    pub const MOD_REVISION: i32 = 2;
+
+    /// A comparison for equality.
+    #[derive(Clone, PartialEq, prost::Message)]
+    pub struct Compare {
+        #[prost(int32, tag = "2")]
+        pub target: i32,
+        #[prost(bytes = "vec", tag = "3")]
+        pub key: Vec<u8>,
+        #[prost(int64, optional, tag = "6")]
+        pub mod_revision: Option<i64>,
+    }
+
+    /// A transaction that does nothing if a comparison fails.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Txn {
+        #[prost(message, repeated, tag = "1")]
+        pub compare: Vec<Compare>,
         #[prost(message, repeated, tag = "2")]
         pub success: Vec<Operation>,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct TxnDone {
+        #[prost(message, optional, tag = "1")]
+        pub header: Option<Header>,
         #[prost(bool, tag = "2")]
         pub succeeded: bool,
     }
@@ -225,6 +250,8 @@ mod messages {
     pub struct Header {
         #[prost(uint64, tag = "2")]
         pub member_id: u64,
+        #[prost(int64, tag = "3")]
+        pub revision: i64,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]

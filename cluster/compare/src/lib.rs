@@ -8,6 +8,7 @@
 //! | `peers` | one file for each peer: how its cluster is started and loaded |
 //! | `bound` | three processes that write, sync and acknowledge, and nothing else |
 //! | `load`, `lanes` | closed loops, windows of time, latencies |
+//! | `by_key` | conditional writes and linearizable reads, each client on its own key |
 //! | `librdkafka` | the producer and consumer that load both Balsa and Kafka |
 //! | `leaders` | the check that leaders are spread over the nodes |
 //! | `ground`, `servers` | the directory and the ports; processes, what they cost and their end |
@@ -15,6 +16,7 @@
 //! | `outcome`, `statistics`, `table` | what was seen, and how it is shown |
 
 pub mod bound;
+pub mod by_key;
 pub mod command_line;
 pub mod failover;
 pub mod failure;

@@ -22,6 +22,10 @@ pub enum Mode {
     Keys,
     /// The same, and all who watch them are told before the next one goes out.
     Watched,
+    /// Each client writes its own key, if that still has the version of its last write.
+    Swap,
+    /// Each client reads its own key, linearizably.
+    Lookup,
     /// As Kafka's own producer does it, in batches of so many bytes.
     Produced(usize),
     /// Nothing is appended: Kafka's own consumer reads what is there.

@@ -108,7 +108,7 @@ impl Outcome {
         json!({
             "balsa": self.balsa_version,
             "rounds": options.rounds, "seconds": options.seconds, "warmup": options.warmup,
-            "connections": options.connections, "partitions": options.partitions,
+            "connections": options.connections, "partitions": options.partitions, "index": options.index,
             "jvm_warmup": options.jvm_warmup,
             "librdkafka": crate::librdkafka::version(), "producer_properties": options.producer_property,
             "rows": self.pairings.iter().map(pairing_json).collect::<Vec<_>>(),

@@ -53,6 +53,8 @@ pub const ROWS: &[Row] = &[
     of_keys("keys-64", "puts of 10,000 keys in turn with 100 B, 64 in flight", Mode::Keys, 64),
     of_keys("keys-1000", "puts of 10,000 keys in turn with 100 B, 1,000 in flight", Mode::Keys, 1000),
     of_keys("watch-1000", "puts that 1,000 watchers are told of, one at a time", Mode::Watched, 1),
+    of_keys("swap-64", "conditional writes of 100 B by 64 clients, each to its own key", Mode::Swap, 64),
+    of_keys("lookup-64", "linearizable reads of 100 B by 64 clients, each of its own key", Mode::Lookup, 64),
     of_librdkafka("rdkafka-keys", "records of 100 B with keys from librdkafka", true, None),
     of_librdkafka("rdkafka", "records of 100 B without keys from librdkafka", false, None),
     of_librdkafka("e2e-keys", "from producer to consumer, 10,000 records/s with keys", true, Some(10_000)),

@@ -4,6 +4,7 @@
 
 use super::kafka::Programs;
 use super::{until_ready, version_of, Peer, NODES};
+use crate::by_key::{self, Store};
 use crate::command_line::Options;
 use crate::failure::{make_dir, write_file, Failure};
 use crate::ground::{find_program, free_ports, Ground};
@@ -42,6 +43,7 @@ pub struct Balsa {
     program: PathBuf,
     connections: usize,
     partitions: u32,
+    index: bool,
     clients: Vec<String>,
     topics: usize,
     keys: Numbers,
@@ -61,6 +63,7 @@ impl Balsa {
             program: PathBuf::new(),
             connections: options.connections as usize,
             partitions: options.partitions,
+            index: options.index,
             clients: Vec::new(),
             topics: 0,
             keys: Numbers::default(),
@@ -72,9 +75,9 @@ impl Balsa {
         }
     }
 
-    /// The same binary as a peer, with one partition whatever `--partitions` says.
+    /// The same binary as a peer, with one partition and no index, whatever `--partitions` and `--index` say.
     pub fn with_one_partition(options: &Options) -> Balsa {
-        Balsa { role: Role::OnePartition, ..Balsa::new(&Options { partitions: 1, ..options.clone() }) }
+        Balsa { role: Role::OnePartition, ..Balsa::new(&Options { partitions: 1, index: false, ..options.clone() }) }
     }
 
     /// The binary of `--other-balsa` as a peer.
@@ -82,8 +85,22 @@ impl Balsa {
         Balsa { role: Role::OtherBinary, given: options.programs.other_balsa.clone(), ..Balsa::new(options) }
     }
 
-    fn create(&self, topic: &str) -> Command {
-        self.command(&["topic", "create", topic, "--partitions", &self.partitions.to_string()])
+    fn create(&self, topic: &str, load: &Load) -> Command {
+        let mut create = self.command(&["topic", "create", topic, "--partitions", &self.partitions.to_string()]);
+        if self.index || matches!(load.mode, Mode::Swap | Mode::Lookup) {
+            // librdkafka's partitioner. In the other loads, the server chooses the partition or there is no key.
+            create.arg("--index=crc32");
+        }
+        create
+    }
+
+    /// All connections go to the leader of the first partition.
+    async fn load_by_key(&mut self, topic: &str, load: &Load, timing: Timing) -> Result<Measured, Failure> {
+        let leaders = leaders(&self.program, &self.clients.join(","), topic).await?;
+        let leader = leaders.first().ok_or_else(|| Failure::Failed(format!("{topic} has no leader")))?;
+        let url = format!("http://{}", self.clients[*leader as usize - 1]);
+        let store = Store::Topic(topic.to_string());
+        by_key::load(&url, store, self.connections, &self.keys, load, timing, self.servers.cpu()).await
     }
 
     async fn until_spread(&mut self, topic: &str) -> Result<(), Failure> {
@@ -228,7 +245,7 @@ impl Peer for Balsa {
         }
         if let Mode::Librdkafka(traffic) = load.mode {
             if !self.has_librdkafka_topic {
-                answer(self.create(librdkafka::TOPIC)).await?;
+                answer(self.create(librdkafka::TOPIC, load)).await?;
                 self.has_librdkafka_topic = true;
             }
             self.until_spread(librdkafka::TOPIC).await?;
@@ -236,8 +253,13 @@ impl Peer for Balsa {
         }
         self.topics += 1;
         let topic = format!("compare-{}", self.topics);
-        answer(self.create(&topic)).await?;
+        answer(self.create(&topic, load)).await?;
         self.until_spread(&topic).await?;
+        if matches!(load.mode, Mode::Swap | Mode::Lookup) {
+            let measured = self.load_by_key(&topic, load, timing).await;
+            answer(self.command(&["topic", "delete", &topic])).await?;
+            return measured;
+        }
         if matches!(load.mode, Mode::Produced(_) | Mode::Consumed) {
             self.kafka.find()?;
             let measured = self.kafka.load(&self.clients.join(","), &topic, load, timing, self.servers.cpu()).await;

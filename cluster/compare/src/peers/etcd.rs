@@ -1,15 +1,16 @@
-//! etcd: puts of new keys, and transactions of as many puts as a batch has records.
+//! etcd: puts of new keys, transactions of as many puts as a batch has records, compare-and-swap and gets.
 //!
 //! Durable as it comes: its write-ahead log is synced before an entry is acknowledged. All connections go to the
 //! leader, which saves etcd the forwarding.
 
 use super::{until_ready, version_of, Peer, NODES};
+use crate::by_key::{self, Store};
 use crate::command_line::Options;
 use crate::failure::Failure;
 use crate::ground::{find_program, free_ports, Ground};
 use crate::keys::{self, channel_to, leader_of, Numbers};
 use crate::lanes::Lane;
-use crate::load::{Load, Measured, Timing};
+use crate::load::{Load, Measured, Mode, Timing};
 use crate::servers::Servers;
 use async_trait::async_trait;
 use std::path::PathBuf;
@@ -88,8 +89,14 @@ impl Peer for Etcd {
     }
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {
-        let leader = leader_of(&self.channels).await?;
-        keys::load(&self.clients[leader], self.connections, &self.keys, load, timing, self.servers.cpu()).await
+        let url = &self.clients[leader_of(&self.channels).await?];
+        let cpu = self.servers.cpu();
+        match load.mode {
+            Mode::Swap | Mode::Lookup => {
+                by_key::load(url, Store::Etcd, self.connections, &self.keys, load, timing, cpu).await
+            }
+            _ => keys::load(url, self.connections, &self.keys, load, timing, cpu).await,
+        }
     }
 
     async fn leader(&mut self) -> Result<usize, Failure> {
