@@ -91,6 +91,7 @@ async fn an_index_covers_archived_records_and_never_calls_them_absent() {
 
     store.objects().retain(|key, _| !key.ends_with(".seg"));
     site.restart("/bin/rm -rf $0/indexes");
+    site.0.wait_until_up().await;
     let get = || http::whole_answer(site.0.nodes[0].client, "GET", "/topics/t/keys/a", "connection: close\r\n", "");
     let (status, _, body) = wait_for("the index to be tried", || get().filter(|it| it.2.contains("index")));
     assert_eq!(status, 503, "{body}");

@@ -36,7 +36,7 @@ async fn writers_of_different_keys_never_conflict_also_through_a_node_without_a_
         let headers = [&*format!("if-match: {}", found.etag.unwrap()), &format!("idempotency-key: {at}")];
         assert_eq!(try_send(node.client, "PUT", &key, &headers, "26").unwrap().status, 200);
     }
-    assert_eq!(done(&cluster, "key history t account-0").lines().count(), 26);
+    assert_eq!(history(&cluster, "account-0").len(), 26);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,7 +85,7 @@ async fn counters_equal_their_acknowledged_increments_through_kills_and_lost_res
     });
     for (counter, count) in acknowledged.iter().enumerate() {
         let expected = Vec::from_iter((1..=count.load(Ordering::SeqCst)).map(|value| value.to_string()));
-        assert_eq!(Vec::from_iter(done(&cluster, &format!("key history t {counter}")).lines()), expected);
+        assert_eq!(history(&cluster, &counter.to_string()), expected);
     }
 }
 
@@ -107,7 +107,7 @@ async fn only_a_committed_transaction_changes_a_key_and_an_open_one_holds_its_co
     }
     wait_until("the commit", || async { value_of(&client, "k").await.filter(|value| value == "second") }).await;
     assert_eq!(send(&cluster, "PUT", "t/keys/k", &headers, "late").status, 412);
-    assert_eq!(done(&cluster, "key history t k"), "first\nsecond\n");
+    assert_eq!(history(&cluster, "k"), ["first", "second"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use crate::support::{self, expect, wait_for};
 /// The value of key N is N.
 fn fill(cluster: &Cluster, keys: usize, options: &str) {
     let lines = String::from_iter((0..keys).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"{key}\"}}\n")));
-    support::run(cluster, &format!("append t --json {options}"), &lines);
+    support::run(cluster, format!("append t --json {options}").trim_end(), &lines);
 }
 
 /// It may be unavailable for a while, but never absent.
@@ -73,7 +73,8 @@ async fn a_version_survives_compaction_and_never_matches_a_record_of_another_his
     fill(&cluster, 10, "");
     let version = assert_found(&cluster, "t", 3);
     done(&cluster, "topic compact t");
-    assert_eq!((done(&cluster, "key history t 3"), assert_found(&cluster, "t", 3)), ("3\n".to_owned(), version));
+    assert_eq!(history(&cluster, "3"), ["3"]);
+    assert_eq!(assert_found(&cluster, "t", 3), version);
 
     done(&cluster, &format!("backup {backups}"));
     let lost = send(&cluster, "PUT", "t/keys/3", &[], "lost");

@@ -33,6 +33,12 @@ fn try_send(node: SocketAddr, method: &str, path: &str, headers: &[&str], body: 
     Some(Response { status, etag, body })
 }
 
+/// The values in the history of a key of `t`.
+fn history(cluster: &Cluster, key: &str) -> Vec<String> {
+    let listed = done(cluster, &format!("key history t {key}"));
+    listed.lines().map(|line| line.rsplit('\t').next().unwrap().to_owned()).collect()
+}
+
 /// To the first node.
 fn send(cluster: &Cluster, method: &str, path: &str, headers: &[&str], body: &str) -> Response {
     try_send(cluster.nodes[0].client, method, path, headers, body).expect("a response")
