@@ -51,7 +51,10 @@ pub(super) async fn guard(State(shared): State<Arc<Shared>>, request: Request, n
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
             HeaderValue::from_static("etag, balsa-partition, balsa-offset"),
         );
-        let allowed = HeaderValue::from_static("accept, content-type, authorization, last-event-id, idempotency-key, balsa-session, balsa-sequence, if-match, if-none-match");
+        let allowed = HeaderValue::from_static(
+            "accept, content-type, authorization, last-event-id, idempotency-key, balsa-session, balsa-sequence, \
+             if-match, if-none-match",
+        );
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     }
     response

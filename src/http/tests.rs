@@ -169,7 +169,8 @@ async fn answers_have_the_headers_that_browsers_go_by() {
         (
             "OPTIONS /token",
             "access-control-allow-headers",
-            "accept, content-type, authorization, last-event-id, idempotency-key",
+            "accept, content-type, authorization, last-event-id, idempotency-key, balsa-session, balsa-sequence, \
+             if-match, if-none-match",
         ),
     ] {
         let answer = http.ask(Proof::Plain, line, &[("origin", PAGE)]).await;

@@ -1,3 +1,5 @@
+//! Tests of the index's tables and files.
+
 use super::*;
 use crate::disk::sim::SimDisk;
 use crate::disk::{Disk, Lane, OpenMode};

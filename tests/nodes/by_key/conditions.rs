@@ -1,3 +1,5 @@
+//! Conditional appends by key, beside other writers and through faults.
+
 use super::*;
 use crate::support::{expect, wait_for, wait_until};
 use balsa::batch::{BatchBuilder, RecordRef};

@@ -1,3 +1,5 @@
+//! Required, listed and removed fences.
+
 use super::*;
 use serde_json::json;
 

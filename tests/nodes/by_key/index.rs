@@ -1,3 +1,5 @@
+//! The index through damage, compaction and restores, and on an existing topic.
+
 use super::*;
 use crate::recovery::files_below;
 use crate::support::{self, expect, wait_for};

@@ -1,3 +1,5 @@
+//! Idempotency keys and sessions over HTTP.
+
 use super::*;
 use crate::support::wait_for;
 
