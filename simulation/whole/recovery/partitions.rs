@@ -59,7 +59,7 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     if scene.shared.compacted.is_some() {
         recover(scene, TOPIC, 0).await?;
     }
-    for log in scene.shared.bank.iter().chain(&scene.shared.dead_letters) {
+    for log in scene.shared.bank.iter().chain(&scene.shared.by_key).chain(&scene.shared.dead_letters) {
         recover(scene, &log.topic, log.partition).await?;
     }
     let accounts = ask_accounts(scene).await?;

@@ -198,7 +198,8 @@ fn judge_records(shared: &Shared, group: GroupId, frames: &[Frame], end: &Base, 
     let machine = Machine::restore(&end.state)?;
     let found = &frames.iter().flat_map(records_of).collect::<Vec<_>>()[..];
     let is_compacted = shared.compacted.as_ref().is_some_and(|log| log.group == group.0);
-    let is_bank = shared.bank.iter().any(|log| log.group == group.0);
+    // The indexed topic has transactions and passes too.
+    let is_bank = shared.bank.iter().chain(&shared.by_key).any(|log| log.group == group.0);
     let (raw_start, compacted) =
         (machine.log_start().0, machine.view().partition().filter(|_| is_compacted || is_bank));
     let start = compacted.as_ref().map_or(raw_start, |view| view.start.0);
