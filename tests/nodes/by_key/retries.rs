@@ -43,7 +43,7 @@ async fn an_idempotency_key_outlasts_newer_ones_and_a_trim_a_restart_a_mirror_an
     assert_remembered(&cluster, "restored");
     let from = format!("--from {} --topics t", cluster.servers()[0]);
     done(&standby, &format!("mirror run --once {from}"));
-    done(&standby, &format!("mirror promote {from}"));
+    done(&standby, &format!("mirror promote --drill {from}"));
     assert_remembered(&standby, "t");
 }
 
