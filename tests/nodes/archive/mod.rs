@@ -93,8 +93,10 @@ async fn an_index_covers_archived_records_and_never_calls_them_absent() {
     site.restart("/bin/rm -rf $0/indexes");
     site.0.wait_until_up().await;
     let get = || http::whole_answer(site.0.nodes[0].client, "GET", "/topics/t/keys/a", "connection: close\r\n", "");
-    let (status, _, body) = wait_for("the index to be tried", || get().filter(|it| it.2.contains("index")));
-    assert_eq!(status, 503, "{body}");
+    let (status, _, body) =
+        wait_for("the index to be tried", || get().filter(|it| it.0 != 503 || it.2.contains("index")));
+    // A node that was killed right after the eviction may still have the segment.
+    assert!(status == 503 || body == "a".repeat(9_000), "{status}: {body}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
