@@ -233,6 +233,10 @@ impl Peer for Balsa {
             answer(create)
         })
         .await?;
+        // A load that talks to one node does not try another.
+        for server in &self.clients {
+            until_ready(&mut self.servers, READY_TIMEOUT, || leaders(&program, server, ATTEMPTS)).await?;
+        }
         Ok(())
     }
 
