@@ -272,8 +272,8 @@ impl Process {
         }
     }
 
-    pub fn on_commits_due(&mut self, shared: &mut Shared) {
-        self.host.send_commit_notices();
+    pub fn on_delay_over(&mut self, shared: &mut Shared) {
+        self.host.send_delayed();
         self.turn(shared);
     }
 

@@ -56,8 +56,8 @@ pub enum Event {
         life: u64,
         since: u64,
     },
-    /// Commits have waited long enough for an append that tells of them.
-    CommitsDue {
+    /// The delayed messages have waited long enough.
+    DelayOver {
         node: u32,
         life: u64,
     },
@@ -140,7 +140,7 @@ impl Event {
             | Event::Gate { node, .. }
             | Event::Synced { node, .. }
             | Event::Idle { node, .. }
-            | Event::CommitsDue { node, .. }
+            | Event::DelayOver { node, .. }
             | Event::Lost { node, .. }
             | Event::Request { node, .. }
             | Event::Hasty { node, .. }

@@ -5,7 +5,7 @@ use super::disk::Gate;
 use super::shared::{Event, Reply, Shared};
 use crate::faults::Trigger;
 use balsa_common::ids::{GroupId, Term};
-use balsa_group::commit_notices::COMMIT_NOTICE_DELAY;
+use balsa_group::delayed::SEND_DELAY;
 use balsa_group::effects::{Answer, Effects, Fetch, Token};
 use balsa_group::host::{Hosted, Shell};
 use balsa_group::jobs::{Job, JobDone};
@@ -195,8 +195,8 @@ impl Shell for WorldShell<'_> {
         seen.joint = joint;
     }
 
-    fn tell_commits_soon(&mut self) {
-        let due = Event::CommitsDue { node: self.node, life: self.life };
-        self.shared.after(COMMIT_NOTICE_DELAY.as_micros() as u64, due);
+    fn send_delayed_soon(&mut self) {
+        let due = Event::DelayOver { node: self.node, life: self.life };
+        self.shared.after(SEND_DELAY.as_micros() as u64, due);
     }
 }

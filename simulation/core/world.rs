@@ -171,8 +171,8 @@ impl World {
             Event::Idle { node, life, since } => {
                 self.with(node, Some(life), |process, shared| process.on_idle(since, shared));
             }
-            Event::CommitsDue { node, life } => {
-                self.with(node, Some(life), |process, shared| process.on_commits_due(shared));
+            Event::DelayOver { node, life } => {
+                self.with(node, Some(life), |process, shared| process.on_delay_over(shared));
             }
             Event::Lost { node, peer } => self.lose_link(node, peer),
             Event::Start { node } => self.start(node),

@@ -68,7 +68,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Through where this leader's followers have been told of commits, if that is behind; see [`super::commit_notices`].
+    /// Through where this leader's followers have been told of commits, if that is behind; see [`super::delayed`].
     #[must_use]
     pub fn commits_told(&self) -> Option<LogIndex> {
         let raft = &self.raw_node.raft;

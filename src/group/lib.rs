@@ -34,8 +34,8 @@
 //! `tests/scenarios/*.txt` describe the protocol's behaviour.
 
 mod cap;
-pub mod commit_notices;
 mod contacts;
+pub mod delayed;
 mod digests;
 pub mod driver;
 pub mod effects;

@@ -401,7 +401,7 @@ impl<S: StateMachine> Driver<S> {
             }
             Finished::Space(Ok(free_bytes)) => self.host.space(free_bytes, &mut self.shell),
             Finished::Space(Err(_)) => {}
-            Finished::CommitsDue => self.host.send_commit_notices(),
+            Finished::DelayOver => self.host.send_delayed(),
         }
     }
 

@@ -4,7 +4,7 @@
 use super::handle::{outcome_of, Directory, GroupView, Leadership, TailPoint, Waiter};
 use super::reads::ColdReads;
 use super::CommandError;
-use crate::commit_notices::COMMIT_NOTICE_DELAY;
+use crate::delayed::SEND_DELAY;
 use crate::digests::StateDigest;
 use crate::effects::{Answer, Token};
 use crate::host::{Hosted, Shell};
@@ -36,8 +36,8 @@ pub(super) enum Finished {
     Job(JobDone),
     /// Free space was looked at.
     Space(io::Result<u64>),
-    /// Commits have waited long enough for an append that tells of them.
-    CommitsDue,
+    /// The delayed messages have waited long enough.
+    DelayOver,
 }
 
 /// Who waits for a token.
@@ -276,10 +276,10 @@ impl<S: StateMachine> Shell for LoopShell<S> {
         Arc::new(move |node, group, piece| Box::pin(peers.fetch(node, group, piece)))
     }
 
-    fn tell_commits_soon(&mut self) {
+    fn send_delayed_soon(&mut self) {
         self.spawn(async {
-            tokio::time::sleep(COMMIT_NOTICE_DELAY).await;
-            Finished::CommitsDue
+            tokio::time::sleep(SEND_DELAY).await;
+            Finished::DelayOver
         });
     }
 }

@@ -239,8 +239,8 @@ impl<S: StateMachine> Hosted<S> {
             self.execute(effects, node, shell);
         }
         self.unapplied = None;
-        if self.replica.commits_told().is_some_and(|told| node.commit_notices.note(self.group, told)) {
-            shell.tell_commits_soon();
+        if node.delayed.note(self.group, self.replica.commits_told(), self.replica.reads.is_delaying()) {
+            shell.send_delayed_soon();
         }
         if changed {
             shell.changed(self);

@@ -54,7 +54,7 @@ pub use hosted::Hosted;
 pub use restoring::Restored;
 
 use super::cap::JournalCap;
-use super::commit_notices::CommitNotices;
+use super::delayed::Delayed;
 use super::digests::StateDigest;
 use super::effects::{Answer, Token};
 use super::inbound;
@@ -112,8 +112,8 @@ pub trait Shell {
     fn ask(&self) -> Ask {
         Arc::new(|_, _, _| Box::pin(ready(None)))
     }
-    /// Has [`Host::send_commit_notices`] called when [`COMMIT_NOTICE_DELAY`](super::commit_notices::COMMIT_UNTOLD) has passed.
-    fn tell_commits_soon(&mut self);
+    /// Has [`Host::send_delayed`] called when [`SEND_DELAY`](super::delayed::SEND_DELAY) has passed.
+    fn send_delayed_soon(&mut self);
 }
 
 /// What a host is told at its start.
@@ -193,7 +193,7 @@ struct Common {
     tombstones: BTreeMap<GroupId, u32>,
     damaged: BTreeMap<GroupId, DamagedReplica>,
     leftover_ends: super::leftover::Ends,
-    commit_notices: CommitNotices,
+    delayed: Delayed,
     roles: Roles,
     cap: JournalCap,
     /// The tick at which the journal went beyond its cap.
@@ -258,7 +258,7 @@ impl<S: StateMachine> Host<S> {
             tombstones,
             damaged: BTreeMap::new(),
             leftover_ends: Default::default(),
-            commit_notices: CommitNotices::default(),
+            delayed: Delayed::default(),
             roles: Roles::default(),
             cap,
             over_cap_since: 0,
@@ -586,10 +586,14 @@ impl<S: StateMachine> Host<S> {
         self.release_catch_up(shell);
     }
 
-    /// Commits have waited long enough for an append that tells of them.
-    pub fn send_commit_notices(&mut self) {
-        for (group, told) in self.node.commit_notices.due() {
+    /// The [delayed](super::delayed) messages have waited long enough.
+    pub fn send_delayed(&mut self) {
+        let due = self.node.delayed.take();
+        for (group, told) in due.commit_notices {
             self.act(group, |hosted| hosted.replica.send_commit_notices(told));
+        }
+        for group in due.reads {
+            self.act(group, |hosted| hosted.replica.reads.stop_waiting());
         }
     }
 

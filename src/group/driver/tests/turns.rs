@@ -80,7 +80,7 @@ async fn a_turn_takes_1024_events_of_each_kind() {
     let (peers, peer_events) = mpsc::channel(2_000);
     for _ in 0..1_025 {
         reporter.send(cap(false)).unwrap();
-        finisher.send(Finished::CommitsDue).ok().unwrap();
+        finisher.send(Finished::DelayOver).ok().unwrap();
         peers.try_send(PeerEvent::Lost(NodeId(2))).unwrap();
         node.driver.set_omitted(GROUP, false).await.unwrap();
         node.driver.append_all(&mut vec![unawaited(GROUP)]).await.unwrap();

@@ -185,11 +185,11 @@ impl Cluster {
             return true;
         }
         let node = &mut self[from];
-        let commits_are_due = std::mem::take(&mut node.wanted.commits_are_due);
-        if commits_are_due {
-            node.host.send_commit_notices();
+        let has_delayed = std::mem::take(&mut node.wanted.has_delayed);
+        if has_delayed {
+            node.host.send_delayed();
         }
-        commits_are_due
+        has_delayed
     }
 
     fn deliver(&mut self, from: u32) -> bool {

@@ -69,7 +69,7 @@ pub struct Wanted {
     pub begun: (usize, usize),
     pub answers: BTreeMap<Token, Answer>,
     pub asked: Arc<Mutex<Vec<(NodeId, Asked)>>>,
-    pub commits_are_due: bool,
+    pub has_delayed: bool,
     pub observed: Vec<&'static str>,
     pub views: BTreeMap<GroupId, View>,
 }
@@ -125,8 +125,8 @@ impl Shell for Wanted {
         })
     }
 
-    fn tell_commits_soon(&mut self) {
-        self.commits_are_due = true;
+    fn send_delayed_soon(&mut self) {
+        self.has_delayed = true;
     }
 }
 
