@@ -41,7 +41,7 @@ pub use mirrored::{append_time, checked_header, for_mirror, note, noted, with_ap
 #[doc(hidden)]
 pub use packed::{admit_mirrored, admit_packed, unpack_within};
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
-pub use partitioner::{partition_of_key, Partitioner};
+pub use partitioner::{keys, partition_of_key, Partitioner};
 pub use records::{records, Headers, Record, RecordHeader, Records};
 #[doc(hidden)]
 pub use sparse::{empty_batch, has_gaps, offsets_of, without_transaction, OpenBatch, StoredRecord};

@@ -20,10 +20,6 @@ pub enum Partitioner {
 }
 
 impl Partitioner {
-    /// Stands for a record without a key in [`Partitioner::hashes`].
-    #[doc(hidden)]
-    pub const NO_KEY: u32 = u32::MAX;
-
     /// The partition of `key` in a topic of `partitions`.
     #[must_use]
     pub fn partition(self, key: &[u8], partitions: u32) -> u32 {
@@ -41,15 +37,6 @@ impl Partitioner {
                 key.iter().fold(0x811c_9dc5, step).cast_signed().unsigned_abs()
             }
         }
-    }
-
-    /// One for each record of an uncompressed batch.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn hashes(self, batch: &[u8]) -> Vec<u32> {
-        let (count, mut at) = (BatchHeader::decode(batch).map_or(0, |header| header.summary().count), HEADER_LEN);
-        let keys = (0..count).map_while(|number| read_record(batch, &mut at, number).ok()).map(|span| span.key);
-        keys.map(|key| key.map_or(Partitioner::NO_KEY, |key| self.hash(&batch[key]))).collect()
     }
 
     #[doc(hidden)]
@@ -101,6 +88,14 @@ impl FromStr for Partitioner {
 #[must_use]
 pub fn partition_of_key(key: &[u8], partitions: u32) -> u32 {
     Partitioner::Murmur2.partition(key, partitions)
+}
+
+/// The key of each record of an uncompressed batch.
+#[doc(hidden)]
+pub fn keys(batch: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+    let (count, mut at) = (BatchHeader::decode(batch).map_or(0, |header| header.summary().count), HEADER_LEN);
+    let spans = (0..count).map_while(move |number| read_record(batch, &mut at, number).ok());
+    spans.map(|span| span.key.map(|key| &batch[key]))
 }
 
 /// MurmurHash2, 32 bits, with the seed that Kafka uses.

@@ -2,11 +2,11 @@
 
 use super::command::{PartitionCommand, INPUT_DIGEST_LEN, PRODUCED_AT};
 use super::idempotency::{self, IdempotentCommand};
+use super::rules::IndexRule;
 use super::session::SequenceCheck;
 use super::state::{peek, PartitionMachine};
 use super::timestamp_types::TimestampTypes;
 use super::transactions::TransactionCommand;
-use balsa_batch::Partitioner;
 use balsa_common::ids::TimestampMs;
 use balsa_common::limits::UNNAMED_SESSIONS_RESERVED;
 use balsa_common::results::CommandResult;
@@ -39,7 +39,7 @@ impl PartitionMachine {
         if self.tail > tail && self.index_rule().is_some() {
             match key_hashes {
                 Some(hashes) if hashes.len() as u64 == self.tail.0 - tail.0 => self.written_keys.add(&hashes),
-                None if is_transaction => self.written_keys.add(&[Partitioner::NO_KEY]), // a marker
+                None if is_transaction => self.written_keys.add(&[IndexRule::NO_KEY]), // a marker
                 _ => self.written_keys = Default::default(),
             }
         }
@@ -57,7 +57,9 @@ impl PartitionMachine {
             PartitionCommand::ProduceOn { batch }
             | PartitionCommand::Transaction(TransactionCommand::Produce { batch }) => producer(batch)
                 .is_some_and(|(it, count)| is_repeated(self.producers.check_sequence(it, count, self.timestamp, true))),
-            PartitionCommand::Idempotent(IdempotentCommand::Append(key, _)) => self.idempotency_keys.has_appended(*key),
+            PartitionCommand::Idempotent(append @ IdempotentCommand::Append(key, _)) => {
+                self.idempotency_keys.has_appended(*key) || self.result_of_request(append).is_some()
+            }
             PartitionCommand::Request(request) => self.earlier_outcome(request) != Ok(None),
             PartitionCommand::Conditional(outer) => {
                 PartitionCommand::decode(&outer.append).is_ok_and(|inner| self.is_retry(&inner))

@@ -72,16 +72,34 @@ impl Rules {
 }
 
 impl IndexRule {
+    /// The hash of a record without a key.
+    pub(super) const NO_KEY: u32 = u32::MAX;
+
+    /// The hash of a record's key. A key that would have [`IndexRule::NO_KEY`] gets another hash of the same partition.
+    #[must_use]
+    pub fn hash(self, key: Option<&[u8]>) -> u32 {
+        match key.map(|key| self.partitioner.hash(key)) {
+            Some(IndexRule::NO_KEY) => IndexRule::NO_KEY - self.partitions,
+            hash => hash.unwrap_or(IndexRule::NO_KEY),
+        }
+    }
+
+    /// Whether both give every key the same hash and partition.
+    #[must_use]
+    pub fn places_like(self, other: IndexRule) -> bool {
+        (self.partitioner, self.partitions) == (other.partitioner, other.partitions)
+    }
+
     /// Whether a key with this hash belongs to another partition.
     #[must_use]
     pub fn is_misplaced(self, hash: u32) -> bool {
-        hash != Partitioner::NO_KEY && hash % self.partitions != self.partition
+        hash != IndexRule::NO_KEY && hash % self.partitions != self.partition
     }
 
     /// The hash of each record's key. `apply` never decompresses, so the command of a compressed batch brings them.
     fn key_hashes(self, append: &Appending) -> Result<Vec<u32>, Rejection> {
         if !batch::is_packed(&append.batch) {
-            return Ok(self.partitioner.hashes(&append.batch));
+            return Ok(batch::keys(&append.batch).map(|key| self.hash(key)).collect());
         }
         let count = batch::peek(&append.batch).map_or(0, |summary| summary.count as usize);
         let mut encoded = append.key_hashes.as_deref().unwrap_or_default();
@@ -98,7 +116,7 @@ impl IndexRule {
     pub fn encode_key_hashes(self, packed: &Bytes) -> Result<Bytes, batch::PackedError> {
         let mut encoded = BytesMut::from(&[self.partitioner as u8][..]);
         for record in batch::OpenBatch::of(packed)?.records()? {
-            encoded.put_u32_le(record.key.map_or(Partitioner::NO_KEY, |key| self.partitioner.hash(key)));
+            encoded.put_u32_le(self.hash(record.key));
         }
         Ok(encoded.freeze())
     }
@@ -153,7 +171,7 @@ impl PartitionMachine {
     pub(super) fn set_rules(&mut self, new: HeldRules) -> CommandResult {
         let as_of = self.rules.as_ref().map_or(Revision::ZERO, |held| held.as_of).max(new.as_of);
         if new.as_of == as_of {
-            if self.index_rule().map(|rule| rule.partitioner) != new.rules.index.map(|rule| rule.partitioner) {
+            if !self.index_rule().zip(new.rules.index).is_some_and(|(old, new)| old.places_like(new)) {
                 self.written_keys = Default::default();
             }
             self.rules = Some(Arc::new(new));

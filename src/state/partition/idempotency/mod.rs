@@ -258,7 +258,25 @@ impl IdempotencyKeys {
 }
 
 impl PartitionMachine {
+    /// While the feature level rises, another attempt may have come as a request, through a node that knew the new level.
+    pub(super) fn result_of_request(&self, command: &IdempotentCommand) -> Option<CommandResult> {
+        let (IdempotentCommand::Claim(key, _) | IdempotentCommand::Append(key, _)) = command;
+        let outcome = self.outcomes.get(*key)?;
+        match (command, outcome.effect) {
+            (IdempotentCommand::Claim(..), Effect::Claimed { partitions }) => {
+                Some(CommandResult::Done { value: outcome.id.fingerprint, extra: partitions.into() })
+            }
+            (IdempotentCommand::Append(..), Effect::Appended { offset, count, .. }) => {
+                Some(CommandResult::Repeated { offset, count })
+            }
+            _ => None,
+        }
+    }
+
     pub(super) fn apply_idempotent(&mut self, command: IdempotentCommand) -> Result<CommandResult, Rejection> {
+        if let Some(result) = self.result_of_request(&command) {
+            return Ok(result);
+        }
         match command {
             IdempotentCommand::Claim(key, claim) => {
                 let claims = &mut self.idempotency_keys.claims;

@@ -128,8 +128,8 @@ impl PartitionMachine {
         if lookup.verdict == Verdict::InTransaction {
             return Err(RuleRejection::KeyInTransaction.into());
         }
-        let partitioner = self.index_rule().ok_or(RuleRejection::Outdated)?.partitioner;
-        let hash = *partitioner.hashes(batch).first().ok_or(Rejection::Malformed)?;
+        let rule = self.index_rule().ok_or(RuleRejection::Outdated)?;
+        let hash = rule.hash(balsa_batch::keys(batch).next().ok_or(Rejection::Malformed)?);
         let is_trimmed = lookup.current.is_some_and(|version| version.offset < self.start);
         let is_unwritten = self.written_keys.is_unwritten(hash, lookup.as_of, self.tail);
         (is_unwritten && !is_trimmed).then_some(()).ok_or(RuleRejection::Outdated.into())

@@ -209,6 +209,32 @@ fn a_retry_finds_an_append_from_before_the_upgrade() {
 }
 
 #[test]
+fn a_retry_through_a_node_that_has_not_seen_the_upgrade_finds_the_request() {
+    use crate::partition::{Claim, IdempotentCommand};
+    let (mut story, [claimed, id]) = (Story::new(), [id(1, 0), id(2, 0)]);
+    let first = story.ask(Request { id: claimed, saved: Saved::default(), action: Action::Claim { partitions: 2 } });
+    let late = IdempotentCommand::Claim(claimed.key, Claim { fingerprint: 1, partitions: 3 });
+    assert_eq!(story.run(PartitionCommand::Idempotent(late)), first);
+    assert_eq!(story.ask(request(id, None, append_to("a"))), appended(0));
+    let late = IdempotentCommand::Append(id.key, append_to("a").batch);
+    assert_eq!(story.run(PartitionCommand::Idempotent(late)), repeated(0));
+}
+
+#[test]
+fn the_key_whose_hash_has_all_bits_set_has_one_partition_like_any_other() {
+    let key = (-1_i32).to_be_bytes();
+    assert_eq!(Partitioner::Crc32.hash(&key), u32::MAX);
+    let mut batch = BatchBuilder::new();
+    batch.push(RecordRef { key: Some(&key), value: Some(b"v"), ..RecordRef::default() }).unwrap();
+    let append = PartitionCommand::ProduceOn { batch: batch.build() };
+    let accepts = |partition: &u32| {
+        let rule = IndexRule { partitioner: Partitioner::Crc32, partitions: 4, partition: *partition, ..INDEX };
+        Story::indexed(rule).run(append.clone()) == appended(0)
+    };
+    assert_eq!(Vec::from_iter((0..4).filter(accepts)), [Partitioner::Crc32.partition(&key, 4)]);
+}
+
+#[test]
 fn a_request_has_its_golden_bytes() {
     let number = |number: u64| number.to_le_bytes();
     let current = Some(KeyVersion { offset: Offset(8), time: TimestampMs(9) });
