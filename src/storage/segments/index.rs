@@ -81,6 +81,8 @@ pub(super) struct Start {
     pub position: u64,
     /// The tail before the frame at `position`.
     pub tail: Offset,
+    /// The distance to the next indexed frame; zero if there is none.
+    pub stretch_bytes: u64,
 }
 
 /// What a read looks for.
@@ -164,7 +166,7 @@ impl Summary {
 
     /// The position of its first frame.
     pub fn start(&self) -> Start {
-        Start { position: self.frames_at, tail: self.base_tail }
+        Start { position: self.frames_at, tail: self.base_tail, stretch_bytes: 0 }
     }
 }
 
@@ -199,7 +201,8 @@ impl SparseIndex {
             Wanted::Time(time) => entry.timestamp < time,
         });
         let entry = self.entries.get(after.checked_sub(1)?)?;
-        Some(Start { position: entry.position, tail: entry.offset })
+        let stretch_bytes = self.entries.get(after).map_or(0, |next| next.position - entry.position);
+        Some(Start { position: entry.position, tail: entry.offset, stretch_bytes })
     }
 
     /// The end offset before the last indexed frame that begins at or before a position.

@@ -296,7 +296,8 @@ impl FileRange {
 
     /// Reads from `start` on, in chunks that most reads of `bytes_max` are served from.
     fn frames<'a>(&'a self, file: &'a dyn DiskFile, start: Start, bytes_max: u64) -> FrameReader<'a> {
-        let chunk = bytes_max.saturating_add(2 * self.stride).min(SCAN_CHUNK_BYTES as u64) as usize;
+        let chunk =
+            bytes_max.saturating_add(2 * self.stride).max(start.stretch_bytes).min(SCAN_CHUNK_BYTES as u64) as usize;
         FrameReader::new(file, &self.path, start.position, self.end, chunk)
     }
 
