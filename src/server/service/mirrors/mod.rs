@@ -23,7 +23,8 @@ use balsa_common::ids::TopicId;
 use balsa_common::limits::{COMMAND_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use balsa_common::results::{MirrorRejection, Rejection};
 use balsa_state::catalog::{
-    Catalog, ConfigureTopic, MirrorStage, Topic, TopicKind, TopicSettings, MIRROR_SETTING, REPLICATION_DEFAULT,
+    Catalog, ConfigureTopic, MirrorStage, Topic, TopicKind, TopicSettings, MIRROR_SETTING, OWN_SETTINGS,
+    REPLICATION_DEFAULT,
 };
 use balsa_state::consumers::{ConsumersCommand, OffsetCommit};
 use balsa_state::proposal::Proposal;
@@ -111,6 +112,11 @@ impl Mirrors<'_> {
         let present = id.map(|id| topic_with(&catalog, &name, id)).transpose()?;
         let replicas = present.map(|topic| topic.replication).or(replication).unwrap_or(REPLICATION_DEFAULT);
         topics.add_settings(&mut configure, &settings, replicas).await?;
+        // A source lists these only while they are set.
+        let kept = topics.kept_settings(&name);
+        for (own, _) in OWN_SETTINGS.iter().filter(|(own, _)| !settings.is_empty() && kept.contains_key(*own)) {
+            configure.kept.entry((*own).into()).or_insert(None);
+        }
         match id.and_then(|id| catalog.mirror_stage(id)) {
             Some(reached) if reached > stage => return Err(refused(&name, MirrorRejection::Promoted)),
             _ if is_renumbered && stage == MirrorStage::Promoted => {

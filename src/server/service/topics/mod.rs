@@ -211,7 +211,10 @@ impl Topics<'_> {
         }
         self.check_not_mirrored(name)?;
         if let Some(count) = partitions {
-            Box::pin(self.check_not_indexed(name, count)).await?;
+            // The source of a copy may have grown before it got its index.
+            if !self.is_mirror {
+                Box::pin(self.check_not_indexed(name, count)).await?;
+            }
             Box::pin(self.note_initial_partitions(name, count)).await?;
         }
         let added = match partitions {
