@@ -6,7 +6,7 @@ use crate::output::Out;
 use crate::Common;
 use balsa_batch::RecordRef;
 use balsa_client::json_record::texts;
-use balsa_client::{Client, KeyConditions, KeyRecord};
+use balsa_client::{Client, KeyConditions, KeyRecord, Receipt};
 use balsa_common::ids::{KeyVersion, Offset};
 use balsa_common::limits::BATCH_BYTES_MAX;
 use clap::{Args, Subcommand};
@@ -144,9 +144,12 @@ async fn append(
         .append_to_key(topic, key.as_bytes(), &[RecordRef { value, ..RecordRef::default() }], &conditions)
         .await?;
     let version = done.version.map(|version| version.to_string());
-    let (partition, offset) = (done.receipt.partition, done.receipt.offset.0);
+    let Receipt { partition, offset, term, hash, timestamp, repeated, .. } = done.receipt;
     if out.is_json() {
-        out.json(&json!({"topic": topic, "partition": partition, "offset": offset, "version": version}))?;
+        out.json(&json!({
+            "topic": topic, "partition": partition, "offset": offset.0, "version": version,
+            "term": term.0, "hash": hash.to_string(), "timestamp": timestamp.0, "repeated": repeated,
+        }))?;
     } else if let Some(version) = version {
         out.line(&version)?;
     }

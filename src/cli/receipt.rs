@@ -18,7 +18,7 @@ const ADVICE: &str = "a receipt is a line of `balsa append -o json`, or gRPC's m
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A restore or a recovery can lose acknowledged records, and reuse their offsets.
-A receipt is a line of `balsa append -o json`, or gRPC's Receipt as JSON.
+A receipt is a line of `append` or `key put` with -o json, or gRPC's Receipt.
 
 Exits with 0 if all records are present, and with 4 if one is lost or replaced.
 Otherwise it exits with 6: the log cannot tell, as after a trim or compaction.

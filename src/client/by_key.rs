@@ -152,7 +152,7 @@ impl Client {
     async fn read_key(&self, topic: &str, key: &[u8], history_from: Option<u64>) -> Result<KeyHistory, ClientError> {
         let request = wire::ReadKeyRequest { topic: topic.into(), key: Bytes::copy_from_slice(key), history_from };
         let call = |channel, request| async move { records_client(channel).read_key(request).await };
-        let found = self.call(None, Repeat::Harmless, request, call).await?;
+        let found = self.call(None, Repeat::Harmless, request, call).await.map_err(ClientError::of_nothing_sent)?;
         let records = found.records.into_iter().map(|wire::KeyRecord { record, version }| {
             let record = record.unwrap_or_default();
             Ok(KeyRecord {

@@ -43,8 +43,9 @@ pub(super) async fn raise(
     };
     // Partitions that are added meanwhile take the fence from the first.
     raise_in(0).await?;
-    let partitions = service.topics().topic_for(Operation::Describe, &topic).await?.partitions.len() as u32;
-    let others = stream::iter(Vec::from_iter((1..partitions).map(&raise_in))).buffered(PARTITIONS_AT_ONCE);
+    let partitions = service.appends().partitions_now(Operation::Write, &topic).await;
+    let partitions = partitions.map_err(Failure::from).map_err(Failure::after_partial_effect)?;
+    let others = stream::iter(Vec::from_iter(partitions.skip(1).map(&raise_in))).buffered(PARTITIONS_AT_ONCE);
     others.try_collect::<()>().await.map_err(Failure::after_partial_effect)?;
     Ok(Json(json!({"topic": topic, "name": name, "token": token})))
 }

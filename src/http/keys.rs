@@ -10,8 +10,9 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::Json;
+use balsa_batch::Record;
 use balsa_common::access::Operation;
-use balsa_common::ids::KeyVersion;
+use balsa_common::ids::{KeyVersion, Offset};
 use balsa_server::arrival::Arrival;
 use balsa_server::service::table::judged;
 use balsa_server::service::{KeyQuery, Service};
@@ -19,6 +20,13 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 use std::sync::Arc;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Value,
+    Record,
+    History,
+}
 
 pub(super) fn entity_tag(version: KeyVersion) -> (HeaderName, String) {
     (ETAG, format!("\"{version}\""))
@@ -54,14 +62,31 @@ pub(super) async fn get(State(shared): State<Arc<Shared>>, head: Parts) -> Resul
     let service = shared.enter_and_stay(&head, const { judged("/topics/{topic}/keys/{*key}") }).await?;
     let ((topic, key), mut query) = (topic_and_key(&head), Query::of(&head.uri));
     let decodes = query.flag("decode")?.unwrap_or(false);
-    let is_record = match query.text("format").as_deref() {
-        None => decodes,
-        Some("value") if !decodes => false,
-        Some("record") => true,
-        Some(_) => return Err(Failure::invalid("format must be value or record, and decode needs record")),
+    let format = match query.text("format").as_deref() {
+        None | Some("value") if !decodes => Format::Value,
+        None | Some("record") => Format::Record,
+        Some("history") => Format::History,
+        Some(_) => return Err(Failure::invalid("format must be value, record or history; a value cannot be decoded")),
     };
-    query.finish("format and decode")?;
-    let found = service.indexes().read_key(&topic, &KeyQuery { key, ..KeyQuery::default() }).await?;
+    let history_from = match format {
+        Format::History => Some(query.parsed("from", "an offset")?.map_or(Offset::ZERO, Offset)),
+        Format::Value | Format::Record => None,
+    };
+    query.finish("format and decode, and from for a history")?;
+    let found = service.indexes().read_key(&topic, &KeyQuery { key, history_from, ..KeyQuery::default() }).await?;
+    let to_json = async |record: &Record, version: KeyVersion| {
+        let mut json = record_json(&service, &topic, found.partition, version.time, record, decodes).await;
+        json["version"] = json!(version.to_string());
+        json
+    };
+    if format == Format::History {
+        let mut records = Vec::new();
+        for (record, version) in Vec::from_iter(found.records()) {
+            records.push(to_json(&record, version).await);
+        }
+        let page = json!({"records": records, "next": (found.next < found.tail).then_some(found.next.0)});
+        return Ok(([(CACHE_CONTROL, "no-store")], Json(page)).into_response());
+    }
     let Some((record, version)) = found.records().next() else {
         let body = json!({"error": "the key is absent", "status": 404, "outcome": "did_not_happen", "absent": true});
         return Ok((StatusCode::NOT_FOUND, [(CACHE_CONTROL, "no-store")], Json(body)).into_response());
@@ -72,10 +97,8 @@ pub(super) async fn get(State(shared): State<Arc<Shared>>, head: Parts) -> Resul
         (HeaderName::from_static("balsa-offset"), record.offset.to_string()),
         (CACHE_CONTROL, "no-store".into()),
     ];
-    if is_record {
-        let mut json = record_json(&service, &topic, found.partition, version.time, &record, decodes).await;
-        json["version"] = json!(version.to_string());
-        return Ok((headers, Json(json)).into_response());
+    if format == Format::Record {
+        return Ok((headers, Json(to_json(&record, version).await)).into_response());
     }
     let value = ReservedValue { value: record.value.unwrap_or_default(), _room: found.room };
     Ok((headers, [(CONTENT_TYPE, "application/octet-stream")], Bytes::from_owner(value)).into_response())

@@ -5,6 +5,7 @@ use super::output::counted;
 use balsa_client::Client;
 use clap::Args;
 use futures::{stream, StreamExt};
+use std::ops::Range;
 
 /// Where a command under `balsa lock` finds its token.
 pub const TOKEN_ENV: &str = "BALSA_LOCK_TOKEN";
@@ -55,16 +56,25 @@ pub struct FenceArgs {
 }
 
 pub async fn raise(client: &Client, args: &FenceArgs) -> Result<(), Failure> {
-    let partitions = client.describe_topic(&args.topic).await?.partitions;
     let (name, token) = &args.fence;
-    // A partition that waits for a transaction must not leave the others open.
-    let raised = partitions.iter().map(|it| client.raise_fence(&args.topic, it.partition, name, *token));
-    let raised: Vec<_> = stream::iter(raised).buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
-    raised.into_iter().collect::<Result<(), _>>()?;
-    let partitions = counted(partitions.len() as u64, "partition");
+    let known = client.describe_topic(&args.topic).await?.partitions.len() as u32;
+    raise_in(client, args, 0..known).await?;
+    // A partition that was added meanwhile may have taken the old token from the first. Only a listing is sure to show it.
+    let listed = client.list_topics().await.map_err(|error| Failure::from(error).turned_unknown())?;
+    let count = listed.iter().find(|it| it.name == args.topic).map_or(known, |it| it.partitions.len() as u32);
+    raise_in(client, args, known..count).await?;
+    let partitions = counted(count.into(), "partition");
     eprintln!(
         "fenced {partitions} of {}: appends under {name} with a token below {token} are now rejected",
         args.topic
     );
     Ok(())
+}
+
+async fn raise_in(client: &Client, args: &FenceArgs, partitions: Range<u32>) -> Result<(), Failure> {
+    let (name, token) = &args.fence;
+    // A partition that waits for a transaction must not leave the others open.
+    let raised = partitions.map(|partition| client.raise_fence(&args.topic, partition, name, *token));
+    let raised: Vec<_> = stream::iter(raised).buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
+    Ok(raised.into_iter().collect::<Result<(), _>>()?)
 }

@@ -18,6 +18,7 @@ use super::query::Query;
 use super::Shared;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -92,6 +93,9 @@ pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<
 async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -> Result<Appended, Failure> {
     let service = shared.enter_and_stay(head, const { judged("POST /topics/{topic}/records") }).await?;
     let first = service.target_for(Operation::Write, &topic, 0).await?;
+    if [IF_MATCH, IF_NONE_MATCH].iter().any(|name| head.headers.contains_key(name)) {
+        return Err(Failure::invalid(format!("If-Match and If-None-Match need PUT /topics/{topic}/keys/KEY")));
+    }
     let mut query = Query::of(&head.uri);
     let (input, partition) = (Input::of(&mut query, head)?, query.parsed::<u32>("partition", "a number")?);
     let conditions = Conditions {
@@ -126,7 +130,7 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     let mut plan = routing.plan(&service, &topic, &records).await?;
     let mut id = identity.map(|identity| identity.to_id(fingerprint));
     if let Some(RetryIdentity::Key(key)) = identity {
-        let Claim { fingerprint, partitions } = claim(&service, &topic, key, fingerprint, format, &encoders).await?;
+        let Claim { fingerprint, partitions } = claim(&service, &first, key, fingerprint, format, &encoders).await?;
         if partitions != routing.partitions {
             plan = Routing { partitions, ..routing }.plan(&service, &topic, &records).await?;
         }
@@ -184,7 +188,7 @@ fn fingerprint(body: &[u8], partition: Option<u32>, encoders: &[Option<Encoder>]
 /// Returns the key's first use.
 async fn claim(
     service: &Service,
-    topic: &str,
+    first: &Target,
     key: IdempotencyKey,
     content: u64,
     format: [u8; 2],
@@ -192,13 +196,16 @@ async fn claim(
 ) -> Result<Claim, Failure> {
     let [of_key, of_value] = encoders.each_ref().map(|it| it.as_ref().map(Encoder::parameters).unwrap_or_default());
     let parts = [&content.to_le_bytes()[..], &format, of_key.as_bytes(), of_value.as_bytes()];
-    let with_format = IdempotencyKey::of(parts).to_number();
+    // With another partitioner, a retry would reach partitions that do not know it.
+    let (topic, partitioner) = (first.name().0, [first.partitioner() as u8]);
+    let unusual = (first.partitioner() != Partitioner::default()).then_some(&partitioner[..]);
+    let with_format = IdempotencyKey::of(parts.into_iter().chain(unusual)).to_number();
     match service.appends().claim_key(topic, key, with_format).await {
         // A key that was stored below feature level 6 has the fingerprint of the content alone.
         Ok(first) if [content, with_format].contains(&first.fingerprint) => Ok(first),
         Ok(_) => {
             let why =
-                "this Idempotency-Key was already used with another body, format, partition, record key or schema";
+                "this Idempotency-Key was already used with another body, format, partition, record key, schema or partitioner";
             Err(Failure::new(StatusCode::UNPROCESSABLE_ENTITY, why))
         }
         // A claim appends nothing, even if it took effect.
@@ -251,7 +258,9 @@ async fn append_all(
         Some(error) => {
             let done = receipts.len();
             let why = format!("{done} of {count} partitions have appended their records, but another failed: {error}");
-            Err(Failure::invalid(why).after_partial_effect())
+            let mut failure = Failure::from(error).after_partial_effect();
+            (failure.message, failure.may_have_happened) = (why, true);
+            Err(failure)
         }
         None => {
             places.iter_mut().for_each(|place| place.offset += receipts[&place.partition].offset.0);

@@ -57,6 +57,7 @@ impl IndexDir {
     async fn create(&self, coverage: &Coverage, merges: u64, hashes: u64) -> io::Result<RunWriter> {
         let path =
             self.path.join(format!("{:020}-{:020}-{merges}.keys", coverage.offsets.start.0, coverage.offsets.end.0));
+        self.disk.create_dir_all(&self.path).await?; // somebody may have deleted it to free space
         let _ = self.disk.remove(&path).await; // an earlier attempt may have found the disk full
         RunWriter::create(&*self.disk, path, hashes).await
     }

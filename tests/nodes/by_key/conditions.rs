@@ -105,6 +105,8 @@ async fn only_a_committed_transaction_changes_a_key_and_an_open_one_holds_its_co
         assert_eq!(value_of(&client, "k").await.unwrap(), "first");
         assert_eq!(send(&cluster, "PUT", "t/keys/k", &headers, "late").status, 409);
         done(&cluster, "key put t other passes");
+        let page = send(&cluster, "GET", "t/keys/other?format=history", &[], "").json();
+        assert_eq!((page["records"].as_array().unwrap().len(), &page["next"]), (1 + commits as usize, &Value::Null));
         if commits { transaction.commit().await } else { transaction.abort().await }.unwrap();
     }
     wait_until("the commit", || async { value_of(&client, "k").await.filter(|value| value == "second") }).await;
@@ -133,4 +135,16 @@ async fn a_refusal_names_the_version_and_holds_for_every_copy_of_its_request() {
     assert_eq!(send(&cluster, "GET", "t/keys/a%2Fb", &[], "").json()["absent"], true);
     assert_eq!(send(&cluster, "PUT", "t/keys/a%2Fb", &["if-none-match: *"], "without an id").status, 400);
     assert_eq!(claim("third").status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_post_refuses_the_conditions_of_a_key_and_a_put_has_a_receipt() {
+    let cluster = Cluster::start("post-if-match", 1).await;
+    done(&cluster, "topic create t --index");
+    let receipt = done(&cluster, "key put t k first -o json");
+    for condition in ["if-none-match: *", "if-match: *"] {
+        assert_eq!(send(&cluster, "POST", "t/records?key=k", &[condition, "idempotency-key: a"], "next").status, 400);
+    }
+    assert_eq!(history(&cluster, "k"), ["first"]);
+    crate::support::run(&cluster, "receipt", &receipt);
 }

@@ -23,3 +23,15 @@ async fn a_fence_can_be_required_listed_and_removed() {
         assert_eq!(post(&format!("partition={partition}&fence=nightly:2")), 200);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_writer_that_is_fenced_in_only_some_partitions_is_told_to_stop() {
+    let cluster = Cluster::start("fence-partial", 1).await;
+    done(&cluster, "topic create t --partitions 2");
+    assert_eq!(send(&cluster, "POST", "t/records?partition=1&fence=f:2", &[], "new holder").status, 200);
+    let lines = String::from_iter((0..20).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"v\"}}\n")));
+    for _ in 0..2 {
+        let refused = send(&cluster, "POST", "t/records?format=records&fence=f:1", &["idempotency-key: a"], &lines);
+        assert_eq!((refused.status, &refused.json()["outcome"]), (412, &json!("may_have_happened")), "{refused:?}");
+    }
+}

@@ -87,3 +87,32 @@ async fn a_version_survives_compaction_and_never_matches_a_record_of_another_his
     let headers = [&*format!("if-match: {}", lost.etag.unwrap()), "idempotency-key: a"];
     assert_eq!(send(&cluster, "PUT", "restored/keys/3", &headers, "after the lost one").status, 412);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_follows_new_partitions_with_an_index_and_the_removal_of_a_rule() {
+    let (cluster, standby) = (Cluster::start("index-source", 1).await, Cluster::start("index-standby", 1).await);
+    let from = format!("--from {} --topics t", cluster.servers()[0]);
+    done(&cluster, "topic create t --require-fence old");
+    done(&standby, &format!("mirror run --once {from}"));
+    done(&cluster, "topic alter t --partitions 3 --index --delete-config balsa.required.fence");
+    fill(&cluster, 20, "");
+    done(&standby, &format!("mirror run --once {from}"));
+    done(&standby, &format!("mirror promote --drill {from}"));
+    (0..20).for_each(|key| drop(assert_found(&standby, "t", key)));
+    assert_eq!(send(&standby, "PUT", "t/keys/1", &[], "without a fence").status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_index_that_cannot_be_written_is_reported_and_continues_once_it_can() {
+    let cluster = Cluster::start("index-unwritable", 1).await;
+    done(&cluster, "topic create t --index");
+    let indexes = cluster.nodes[0].dir.join("indexes");
+    std::fs::remove_dir_all(&indexes).unwrap();
+    std::fs::write(&indexes, "no directory").unwrap();
+    fill(&cluster, 270_000, "");
+    let is_reported = || support::printed(&run(&cluster, "status -o json")).contains("index_behind");
+    wait_for("the problem", || is_reported().then_some(()));
+    std::fs::remove_file(&indexes).unwrap();
+    wait_for("its end", || (!is_reported()).then_some(()));
+    assert_found(&cluster, "t", 7);
+}

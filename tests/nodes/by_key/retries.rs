@@ -58,3 +58,15 @@ async fn a_session_repeats_only_its_last_request() {
     assert_eq!([post(1, "a"), post(1, "a"), post(5, "b"), post(1, "a"), post(5, "c")], [200, 200, 200, 409, 422]);
     assert_eq!(done(&cluster, "read t"), "a\nb\n");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_is_not_appended_again_after_the_partitioner_has_changed() {
+    let cluster = Cluster::start("retry-partitioner", 1).await;
+    done(&cluster, "topic create t --partitions 4 --index=crc32");
+    let post =
+        |key| send(&cluster, "POST", &format!("t/records?key={key}"), &[&format!("idempotency-key: {key}")], "v");
+    assert!((0..8).all(|key| post(key).status == 200));
+    done(&cluster, "topic alter t --no-index");
+    assert!((0..8).all(|key| post(key).status == 422));
+    assert_eq!(done(&cluster, "read t").lines().count(), 8);
+}

@@ -153,9 +153,15 @@ class Client:
             back_off(next(conflicts), deadline)
 
     def history(self, topic: str, key: str | bytes) -> list[Record]:
-        """The key's records, the oldest first, with its tombstones."""
-        with self.read(topic, key=key) as records:
-            return list(records)
+        """The key's committed records, the oldest first, with its tombstones. The topic needs an index."""
+        records: list[Record] = []
+        offset: int | None = 0
+        while offset is not None:
+            request = Request("GET", topic_path(topic, "keys", key), {"format": "history", "from": offset})
+            page = self._nodes.call(request)
+            records.extend(record_from_wire(record) for record in page["records"])
+            offset = page["next"]
+        return records
 
     def read(
         self, topic: str, *, start: str = "earliest", partition: int | None = None, key: str | bytes | None = None

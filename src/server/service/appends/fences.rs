@@ -80,7 +80,11 @@ impl Appends<'_> {
         self.service.access().audited(format!("remove fence {name:?} of topic {topic}"), removal).await
     }
 
-    async fn partitions_now(self, operation: Operation, topic: &str) -> Result<Range<u32>, ServiceError> {
+    /// The topic's partitions, with all that were added before the call.
+    ///
+    /// # Errors
+    /// If the caller lacks the permission, or the cluster metadata has no majority.
+    pub async fn partitions_now(self, operation: Operation, topic: &str) -> Result<Range<u32>, ServiceError> {
         self.service.target_for(operation, topic, 0).await?;
         self.service.newest_catalog().await?;
         Ok(0..self.service.target_for(operation, topic, 0).await?.topic_partitions())

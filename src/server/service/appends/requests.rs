@@ -5,12 +5,14 @@
 
 use super::{Appends, Conditions, PlainRecord, PreparedBatch};
 use crate::router::RouteError;
+use crate::service::error::at_most;
 use crate::service::indexes::KeyQuery;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
 use balsa_common::access::Operation;
 use balsa_common::ids::{KeyVersion, Offset, TimestampMs};
 use balsa_common::results::{CommandResult, RuleRejection};
 use balsa_group::driver::Committed;
+use balsa_state::catalog::QuotaKind;
 use balsa_state::partition::{Action, IdempotencyKey, KeyLookup, PartitionCommand, Request, RequestId, Verdict};
 use bytes::{Buf, Bytes};
 
@@ -62,6 +64,12 @@ impl Appends<'_> {
         KeyAppend { key, mut records, id, conditions }: KeyAppend,
     ) -> Result<(Acknowledgement, Option<KeyVersion>), ServiceError> {
         let target = self.service.indexes().target_of(Operation::Write, topic, &key).await?;
+        // The request has the key once, and each record gets a copy.
+        let copied = key.len() * records.len().saturating_sub(1);
+        if copied > 0 {
+            at_most("the copies of the key in bytes", copied, target.topic.batch_bytes_max as usize)?;
+            self.service.quotas().await_quota_briefly(QuotaKind::Produce, copied).await?;
+        }
         records.iter_mut().for_each(|record| record.key = Some(key.clone()));
         let is_deleted = records.last().is_none_or(|last| last.value.is_none());
         let prepared = self.prepare(topic, target.partition.number, records).await?;

@@ -90,6 +90,10 @@ impl Indexes<'_> {
         let expected = if query.history_from.is_some() { READ_RESPONSE_BYTES_MAX / 4 } else { EXPECTED_BYTES };
         for attempt in 0..TRIES {
             let view = self.view_of(target, query.is_stale && attempt == 0).await?;
+            // This node's catalog may not show yet that the index is removed, and that keys can be in any partition.
+            if !view.rules.as_ref().and_then(|held| held.rules.index).is_some_and(|rule| rule.places_like(index.rule)) {
+                continue;
+            }
             if !index.reaches(view.tail, WAIT_MAX).await {
                 return Err(not_yet());
             }
@@ -133,7 +137,10 @@ impl Search<'_> {
         let (mut found, mut has_missed) = (self.nothing(), false);
         'search: loop {
             let Some(offsets) = self.index.find(hash, &unread, Order::NewestFirst).await else { return Ok(None) };
-            let Some(oldest) = offsets.last() else { break };
+            let Some(oldest) = offsets.last() else {
+                has_missed |= self.has_removed_since();
+                break;
+            };
             unread.end = *oldest;
             for offset in offsets {
                 match self.read(offset).await? {
@@ -151,6 +158,12 @@ impl Search<'_> {
         }
         let is_overtaken = has_missed && Box::pin(self.is_overtaken(found.is_in_transaction)).await?;
         Ok((!is_overtaken).then_some(found))
+    }
+
+    /// Whether records were trimmed or compacted after the view was taken. The index may have left those out.
+    fn has_removed_since(&self) -> bool {
+        let removed = |view: &PartitionView| (view.start, view.needed(), view.compaction.as_ref().map(|it| it.clean));
+        self.indexes.router.partition(self.target.group()).is_none_or(|now| removed(&now) != removed(&self.view))
     }
 
     /// Whether compaction may have removed a record for a newer one that the view does not show as committed. The key would
@@ -196,6 +209,7 @@ impl Search<'_> {
                 }
             }
         }
+        has_missed |= self.has_removed_since();
         let lacks_newest = has_missed && found.next == found.tail && self.is_overtaken(found.is_in_transaction).await?;
         Ok((!lacks_newest).then_some(found))
     }
@@ -228,7 +242,7 @@ impl Search<'_> {
         let (key, is_quick) =
             (self.query.key.clone(), read.batch.len() <= INLINE_BYTES_MAX && !batch::is_packed(&read.batch));
         let pick = move || pick(&read, offset, &key);
-        let picked = if is_quick { pick() } else { self.indexes.service.compute_large(pick).await? };
+        let picked = if is_quick { pick() } else { Box::pin(self.indexes.service.compute_large(pick)).await? };
         Ok(Some(match picked? {
             Candidate::Committed { .. } if is_open => Candidate::InOpenTransaction,
             candidate => candidate,

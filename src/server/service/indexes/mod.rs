@@ -28,6 +28,7 @@ use balsa_common::watch;
 use balsa_state::catalog::{Catalog, IndexCheck, QuotaKind};
 use partition::PartitionIndex;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,17 +67,23 @@ impl Indexes<'_> {
         check_of(&self.router.catalog(), topic) == Some(IndexCheck::Passed)
     }
 
+    /// This node's indexes on which lookups fail, or soon will, with the reasons.
+    pub(super) fn troubles(self) -> Vec<(GroupId, String)> {
+        self.state.hosted.borrow().iter().filter_map(|(group, index)| Some((*group, index.trouble()?))).collect()
+    }
+
     /// The partition of a key.
     ///
     /// # Errors
     /// If the caller lacks the permission, or the topic has no index that answers lookups.
     pub async fn target_of(self, operation: Operation, topic: &str, key: &[u8]) -> Result<Target, ServiceError> {
-        self.service.target_for(operation, topic, 0).await?;
+        let was_ready = self.is_ready(topic);
+        let mut first = self.service.target_for(operation, topic, 0).await?;
         super::error::at_most("the key in bytes", key.len(), RECORD_KEY_BYTES_MAX)?;
-        if !self.is_ready(topic) {
+        if !was_ready {
             Box::pin(self.await_ready(topic)).await?;
+            first = self.service.target_for(operation, topic, 0).await?;
         }
-        let first = self.service.target_for(operation, topic, 0).await?;
         match first.partition_of(key) {
             0 => Ok(first),
             number => self.service.target_for(operation, topic, number).await,
@@ -135,7 +142,7 @@ impl Indexes<'_> {
         is_passed_on: bool,
     ) -> Result<KeyRecords, ServiceError> {
         let local = async { self.find_here(target, query).await.map_err(|cause| self.service.error_at(target, cause)) };
-        match self.service.read_replica(target, is_passed_on, local).await? {
+        match self.service.read_replica(target, is_passed_on, pin!(local)).await? {
             Served::Here(found) => Ok(found),
             Served::Elsewhere(hop) => Ok(Box::pin(hop.as_node().find_key(target, query)).await?),
         }

@@ -15,7 +15,7 @@ use balsa_storage::key_index::{hash_of, Coverage, Entry, IndexDir, Order, Run, T
 use balsa_storage::segments::ReadBatch;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -39,6 +39,10 @@ pub(super) struct PartitionIndex {
     parts: Mutex<Parts>,
     /// All lower offsets are indexed.
     covered: watch::Sender<Offset>,
+    /// The highest end offset that a lookup has given up waiting for.
+    missed_end: AtomicU64,
+    /// Why its files cannot be opened or written.
+    pub disk_error: Mutex<Option<String>>,
     /// A lookup waits for newer records.
     wanted: Notify,
     /// A table was frozen; and, with the other one, a run was written.
@@ -66,6 +70,8 @@ impl PartitionIndex {
             table_entries_max,
             parts: Mutex::default(),
             covered: watch::channel(Offset::ZERO).0,
+            missed_end: AtomicU64::new(0),
+            disk_error: Mutex::default(),
             wanted: Notify::new(),
             has_frozen: Notify::new(),
             has_written: Notify::new(),
@@ -91,7 +97,18 @@ impl PartitionIndex {
             return true;
         }
         self.wanted.notify_one();
-        matches!(timeout(wait, self.covered.subscribe().wait_for(|covered| *covered >= end)).await, Ok(Ok(_)))
+        let is_reached = matches!(timeout(wait, self.covered.subscribe().wait_for(|it| *it >= end)).await, Ok(Ok(_)));
+        if !is_reached {
+            self.missed_end.fetch_max(end.0, Ordering::Relaxed);
+        }
+        is_reached
+    }
+
+    /// Why lookups fail, or soon will.
+    pub fn trouble(&self) -> Option<String> {
+        let (covered, missed_end) = (*self.covered.borrow(), self.missed_end.load(Ordering::Relaxed));
+        let lag = (covered.0 < missed_end).then(|| format!("it has reached only offset {covered} of {missed_end}"));
+        self.disk_error.lock().unwrap_or_else(PoisonError::into_inner).clone().or(lag)
     }
 
     /// The first offsets that may have a key with this hash; none only if there are none. `None` if that is unknown for now.
@@ -211,7 +228,7 @@ fn entries_of(batches: &[ReadBatch], mut coverage: Coverage, rule: IndexRule) ->
             for record in open.records().map_err(io::Error::other)? {
                 let Some(key) = record.key.filter(|_| record.offset >= coverage.offsets.end) else { continue };
                 entries.push((hash_of(key), record.offset));
-                if rule.partitions > 1 && rule.is_misplaced(rule.partitioner.hash(key)) {
+                if rule.partitions > 1 && rule.is_misplaced(rule.hash(Some(key))) {
                     coverage.misplaced = Some(record.offset);
                 }
             }

@@ -14,7 +14,7 @@ use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -33,7 +33,11 @@ impl PartitionIndex {
     /// Runs until it is dropped.
     pub async fn run(&self, router: &Router, log: &Logger) {
         loop {
-            match self.open(router).await {
+            let Some(view) = router.partition(self.group) else {
+                sleep(PAUSE_AFTER_FAILURE).await;
+                continue;
+            };
+            match self.noting(self.open(router, &view).await, log) {
                 Ok(runs) => self.reset(runs),
                 Err(_) => {
                     sleep(PAUSE_AFTER_FAILURE).await;
@@ -44,7 +48,7 @@ impl PartitionIndex {
                 biased;
                 () = self.is_damaged.notified() => true,
                 () = self.follow(router) => false,
-                () = self.write_tables() => false,
+                () = self.write_tables(log) => false,
                 () = self.merge_runs(router) => true,
             };
             self.reset(Vec::new());
@@ -57,12 +61,22 @@ impl PartitionIndex {
         }
     }
 
+    /// Keeps a failure for the node's status, and logs the first of a series.
+    fn noting<T>(&self, result: io::Result<T>, log: &Logger) -> io::Result<T> {
+        let mut noted = self.disk_error.lock().unwrap_or_else(PoisonError::into_inner);
+        if let (Err(error), None) = (&result, &*noted) {
+            warn!(log, "cannot open or write the key index"; "group" => self.group.0, "reason" => %error,
+                "advice" => "check the disk's space and permissions; the node keeps trying");
+        }
+        *noted = result.as_ref().err().map(io::Error::to_string);
+        result
+    }
+
     /// The runs that were made from this very log. A data directory may have been put together from copies of different ages.
-    async fn open(&self, router: &Router) -> io::Result<Vec<Arc<Run>>> {
-        let view = router.partition(self.group).ok_or(io::ErrorKind::NotFound)?;
+    async fn open(&self, router: &Router, view: &PartitionView) -> io::Result<Vec<Arc<Run>>> {
         let mut runs = self.dir.open(view.start).await?;
         while let Some(last) = runs.last() {
-            if self.is_of_log(router, &view, last).await? {
+            if self.is_of_log(router, view, last).await? {
                 break;
             }
             self.dir.remove(last).await?;
@@ -82,7 +96,7 @@ impl PartitionIndex {
         })
     }
 
-    async fn write_tables(&self) {
+    async fn write_tables(&self, log: &Logger) {
         loop {
             let frozen = self.parts().frozen.clone();
             let Some(table) = frozen else {
@@ -90,7 +104,7 @@ impl PartitionIndex {
                 continue;
             };
             let dir = self.dir.clone();
-            match in_background(async move { dir.write(&table).await }).await {
+            match self.noting(in_background(async move { dir.write(&table).await }).await, log) {
                 Ok(run) => {
                     let mut parts = self.parts();
                     parts.runs.push(Arc::new(run));

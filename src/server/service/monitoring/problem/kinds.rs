@@ -278,6 +278,10 @@ kinds! {
         text: "the key index of {log} answers no lookups: {detail}",
         advice: "Name the producers' partitioner with `balsa topic alter --index`, or remove the index with --no-index.",
     }
+    IndexBehind = "index_behind", WARNING.local() => {
+        text: "the key index of {log} does not keep up on node {node}: {detail}",
+        advice: "Lookups fail on that node meanwhile. Wait for a rebuild to end, or check its disk and the archive.",
+    }
     CompactionShortOfSpace = "compaction_short_of_space", WARNING.local() => {
         text: "compaction of {log} may soon lack disk space: {detail}",
         advice: "Free disk space now. See docs/troubleshooting.md#compaction-is-stuck.",

@@ -128,6 +128,9 @@ impl Monitoring<'_> {
             problems.push(Problem { bytes: Some(bytes), ..of(Kind::QueueBookkeepingLarge, group) });
         }
         problems.extend(self.service.clients().producer_problems(catalog.partitions().map(|it| it.group)));
+        for (group, detail) in self.service.indexes().troubles().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { detail, ..of(Kind::IndexBehind, group) });
+        }
         for topic in catalog.indexed_topics() {
             if let Some(IndexCheck::Misplaced { partition, offset }) = catalog.index_check(topic) {
                 let detail = format!("the key at offset {offset} belongs to another partition");
