@@ -1859,6 +1859,62 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::AS_MODELLED,
     },
+    Plant {
+        name: "archived-records-not-indexed",
+        what: "an index that is built again skips the records that only the archive has",
+        incident: "no known incident: the local start of a log is taken for its start",
+        worlds: WHOLE,
+        found_by: rule::KEY_LINEARIZABLE,
+    },
+    Plant {
+        name: "apply-reads-the-index",
+        what: "a replica rejects a conditional append if its own index has not reached the lookup",
+        incident: "no known incident: replicas index at different speeds, so their states diverge",
+        worlds: WHOLE,
+        found_by: rule::STATE_DIFFERS,
+    },
+    Plant {
+        name: "condition-without-a-retry-identity",
+        what: "a conditional append without a session is accepted, and each attempt counts as a new request",
+        incident: "a compare-and-swap whose response is lost",
+        worlds: WHOLE,
+        found_by: rule::RETRY_IDENTIFIED,
+    },
+    Plant {
+        name: "oldest-outcomes-evicted",
+        what: "a partition at its limit of outcomes forgets the oldest instead of refusing new requests",
+        incident: "Balsa 0.6.0: newer idempotency keys evicted older ones",
+        worlds: WHOLE,
+        found_by: rule::FAILED_NEVER_APPEARS,
+    },
+    Plant {
+        name: "promoted-copy-lacks-the-fence",
+        what: "a mirror's copy drops the fences of its source",
+        incident: "no known incident: an earlier holder could append after the promotion",
+        worlds: WHOLE,
+        found_by: rule::MIRROR_EXACT,
+    },
+    Plant {
+        name: "restored-copy-lacks-the-fence",
+        what: "a restored partition forgets its fences",
+        incident: "no known incident: an earlier holder could append after the restore",
+        worlds: WHOLE,
+        found_by: rule::FENCE_HOLDS,
+    },
+    Plant {
+        name: "fence-in-client-id-ignored",
+        what: "a Kafka producer's batch is stored although its client id names a fenced token",
+        incident: "Balsa 0.6.0 ignores that part of a client id",
+        worlds: WHOLE,
+        found_by: rule::FENCE_HOLDS,
+    },
+    Plant {
+        name: "fenced-producer-told-of-its-epoch",
+        what: "a fenced Kafka producer gets INVALID_PRODUCER_EPOCH",
+        incident: "no known incident: its library would raise the epoch, and send the batch again",
+        worlds: WHOLE,
+        found_by: rule::AS_MODELLED,
+    },
 ];
 
 /// Those that are hunted in short runs, each of which ends with a disaster.
@@ -1879,6 +1935,7 @@ pub const FOUND_IN_DISASTERS: &[&str] = &[
     "producer-outlives-a-restore",
     "orphans-never-swept",
     "restore-keeps-later-commits",
+    "restored-copy-lacks-the-fence",
 ];
 
 /// Those that are hunted where operators never rest, and the faults that strike meanwhile: elsewhere what these bugs take
@@ -1940,4 +1997,10 @@ pub const FOUND_WITH_FOCUS: &[(&str, Focus, &[FaultClass])] = &[
     ("version-is-only-an-offset", Focus::ByKey, &[]),
     ("added-partition-lacks-the-fence", Focus::ByKey, &[]),
     ("fence-raised-before-transactions-end", Focus::ByKey, &[]),
+    ("archived-records-not-indexed", Focus::ByKey, &[]),
+    ("apply-reads-the-index", Focus::ByKey, &[]),
+    ("condition-without-a-retry-identity", Focus::ByKey, &[]),
+    ("oldest-outcomes-evicted", Focus::ByKey, &[]),
+    ("fence-in-client-id-ignored", Focus::ByKey, &[]),
+    ("fenced-producer-told-of-its-epoch", Focus::ByKey, &[]),
 ];

@@ -288,6 +288,8 @@ rules! {
         KEY_LINEARIZABLE = "key-linearizable" =>
             "a lookup or a refusal tells what its key was at one moment of the call, and a conditional append is where \
              its condition held; whole world only",
+        RETRY_IDENTIFIED = "retry-identified" =>
+            "a conditional append without a session is refused, and never stored; whole world only",
         TABLE_KEPT = "table-kept" =>
             "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
              table of the raw history, on every replica and after every restore; whole world only",

@@ -83,6 +83,10 @@ pub struct Options {
     /// Whether there is an indexed topic, and whether it is compacted.
     pub by_key: bool,
     pub compacts_by_key: bool,
+    /// The indexed topic is archived. Only focused runs do that, because the backups and disasters of others know no store.
+    pub archives_by_key: bool,
+    /// Many conditional writers work without pauses, so a partition reaches its limit of outcomes.
+    pub fills_outcomes: bool,
     /// Whether the status is held against what is wrong once all is healed.
     pub asks_status: bool,
     /// Simulated time in which faults strike.
@@ -174,6 +178,8 @@ impl Options {
             bank: request.seed % 5 < 2,
             by_key: request.seed % 5 == 3,
             compacts_by_key: request.seed % 2 == 1,
+            archives_by_key: request.focus == Some(Focus::ByKey) && request.seed % 4 == 2,
+            fills_outcomes: request.focus == Some(Focus::ByKey) && request.seed % 8 == 3,
             asks_status: StdRng::seed_from_u64(request.seed ^ STATUS_SALT).gen_bool(0.25),
             run_us: if request.disasters { SHORT_RUN_US } else { RUN_US },
             backups: backups && !request.over_budget,

@@ -62,6 +62,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     let machines: Machines = (1..=options.machines())
         .map(|id| Arc::new(Machine::new(id, &options, &stage, tell.clone(), rng.gen())))
         .collect();
+    if options.archives_by_key {
+        let store = maintenance::SimStore::new(seed);
+        machines.iter().for_each(|machine| machine.set_stores(store.for_machine(machine.id)));
+    }
     for machine in &machines[..options.nodes as usize] {
         machine.start(&watch);
     }

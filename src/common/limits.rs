@@ -113,7 +113,7 @@ pub const IDEMPOTENCY_KEY_KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
 pub const RETRY_PERIOD_MS_MIN: u64 = 1_000;
 /// Outcomes of requests in one page, the pages of a partition, and the outcomes that its state has besides.
 pub const OUTCOME_PAGE_LEN: usize = bound(4_096, 4);
-pub const OUTCOME_PAGES_MAX: usize = bound(1_024, 512);
+pub const OUTCOME_PAGES_MAX: usize = bound(1_024, 64);
 pub const OUTCOMES_IN_STATE_MAX: usize = 4 * OUTCOME_PAGE_LEN;
 /// An indexed partition's state has the key hashes of so many newest records, and watches so many other keys.
 pub const WRITTEN_KEYS_MAX: usize = bound(4_096, 4);

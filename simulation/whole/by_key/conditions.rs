@@ -10,6 +10,7 @@ use crate::rule;
 use balsa::common::limits::IDEMPOTENCY_KEY_KEPT_MS;
 use balsa::common::wire::{self, append_to_key_request::Condition};
 use balsa::ids::{KeyVersion, TimestampMs};
+use balsa::state::partition::Bound;
 use rand::Rng;
 
 const TRIES: usize = 4;
@@ -28,7 +29,9 @@ struct Append {
 pub async fn run(mut client: Client) {
     let (mut session, mut earlier) = (client.shared.moment(), Vec::<Append>::new());
     while !client.stopped() {
-        client.pause().await;
+        if !client.shared.options.fills_outcomes {
+            client.pause().await;
+        }
         if !earlier.is_empty() && client.rng.gen_bool(0.3) {
             let at = client.rng.gen_range(0..earlier.len());
             client.began("operation.late-request", &[]);
@@ -37,7 +40,10 @@ pub async fn run(mut client: Client) {
         let key = draw_key(&mut client);
         // Some claim the key without reading it, as for a unique name.
         let expected = if client.rng.gen_bool(0.2) { Some(None) } else { lookups::newest(&mut client, &key).await };
-        let Some(expected) = expected else { continue };
+        let Some(expected) = expected else {
+            client.pause().await;
+            continue;
+        };
         // As after a restore, where another record has that offset.
         let is_of_other_history = client.rng.gen_bool(0.05);
         let expected =
@@ -65,7 +71,7 @@ fn draw(client: &mut Client, key: Key, expected: Option<KeyVersion>, session: u6
         records: vec![wire::Record { value, time_ms: Some(number), ..Default::default() }],
         condition: Some(expected.map_or(Condition::IfAbsent(true), |it| Condition::IfVersion(it.to_string()))),
         fence: client.rng.gen_bool(0.2).then(|| wire::Fence { name: FENCE.into(), token: number }),
-        session: session.to_string(),
+        session: if client.rng.gen_bool(0.05) { String::new() } else { session.to_string() },
         sequence: number,
     };
     let (began, began_ms) = (moment(client, &key), Model::now(client, &key).time_ms);
@@ -85,6 +91,10 @@ async fn attempt(client: &mut Client, append: &mut Append) -> Option<()> {
     let what = |what: &str| format!("appends {number} to {:?} if it has {expected:?}, {what}: {offsets:?}", key.name);
 
     client.expect(rule::AT_MOST_ONCE, offsets.len() <= 1, || what("and it is in the log twice"));
+    if append.request.session.is_empty() {
+        let is_refused = response.is_err() && offsets.is_empty();
+        client.expect(rule::RETRY_IDENTIFIED, is_refused, || what("and it is accepted without a session"));
+    }
     for offset in offsets.iter().map(|offset| *offset as usize) {
         let held = model.had(*expected, offset) && !model.was_in_transaction(offset);
         client.expect(rule::KEY_LINEARIZABLE, held, || what("and the condition did not hold where it is"));
@@ -96,6 +106,10 @@ async fn attempt(client: &mut Client, append: &mut Append) -> Option<()> {
             let is_there = offsets == [offset] && model.had(version, offset as usize + 1);
             client.expect(rule::KEY_LINEARIZABLE, is_there, || what(&format!("and gets {offset} and {version:?}")));
             client.shared.stage.hit("by-key.appended");
+        }
+        Err(status) if stubs::detail(&status).is_some_and(is_limit_of_outcomes) => {
+            client.shared.stage.hit("by-key.limit-reached");
+            append.is_refused = true;
         }
         Err(status) => {
             let detail = stubs::detail(&status).filter(|detail| detail.reason() == wire::Reason::KeyChanged)?;
@@ -110,4 +124,9 @@ async fn attempt(client: &mut Client, append: &mut Append) -> Option<()> {
     }
     client.expect(rule::FAILED_NEVER_APPEARS, !append.is_refused || offsets.is_empty(), || what("and was refused"));
     Some(())
+}
+
+/// A full partition still recognizes retries, so no attempt of such a request was appended.
+fn is_limit_of_outcomes(detail: wire::ErrorDetail) -> bool {
+    detail.reason() == wire::Reason::LimitReached && detail.wanted == Bound::Outcomes as u64
 }

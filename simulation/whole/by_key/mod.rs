@@ -3,10 +3,10 @@
 //! | file | what it does |
 //! |---|---|
 //! | `model` | says what a key was at each moment, from the raw history alone |
-//! | `conditions` | appends with conditions, retries, and sends late copies |
+//! | `conditions` | appends with conditions, retries, sends late copies, and reaches the limit of outcomes |
 //! | `lookups` | reads a key's newest record and its history |
 //! | `writers` | append without a condition, also in transactions and to the wrong partition |
-//! | `operator` | creates the topic, trims and compacts it, and damages its index files |
+//! | `operator` | creates the topic, trims, compacts or archives it, and damages its index files |
 //! | `fences` | checks what raising a fence promises |
 
 pub mod conditions;

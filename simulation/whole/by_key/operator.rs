@@ -5,22 +5,33 @@ use super::super::clients::fields::sent;
 use super::super::clients::{stubs, Client};
 use super::super::compacted::operator::{create_topic, trim, Settings};
 use super::super::machine::Happened;
+use super::super::maintenance::LOCATION;
 use super::super::options::Options;
 use super::super::stage::Stage;
 use super::{draw_key, fences, PARTITIONS, TOPIC};
 use crate::rule;
+use balsa::common::wire::internal::change_archive_request::Change;
 use balsa::common::wire::{self, index_status::State};
 use rand::Rng;
 
+/// Records are evicted within seconds, so a damaged index must be rebuilt from the archive.
+const ARCHIVED: [(&str, &str); 4] =
+    [("remote.storage.enable", "true"), ("segment.bytes", "3000"), ("segment.ms", "1000"), ("local.retention.ms", "0")];
+
 /// Creates the topic before the first fault.
 pub async fn create(options: &Options, stage: &Stage, client: &balsa::client::Client) -> Option<()> {
-    let settings = [("balsa.key.index", "murmur2"), ("balsa.key.index.forgets.keys", "true")];
+    let mut settings = vec![("balsa.key.index", "murmur2"), ("balsa.key.index.forgets.keys", "true")];
+    if options.archives_by_key {
+        client.change_archive(Change::Enable(LOCATION.into())).await.ok()?;
+        settings.extend(ARCHIVED);
+    }
+    let setting = |(name, value): (&str, &str)| wire::Setting { name: name.into(), value: Some(value.into()) };
     let request = wire::CreateTopicRequest {
         name: TOPIC.into(),
         partitions: PARTITIONS,
         replication: options.nodes,
         compaction: Settings::ON_REQUEST.alteration().compaction.filter(|_| options.compacts_by_key),
-        settings: settings.map(|(name, value)| wire::Setting { name: name.into(), value: Some(value.into()) }).into(),
+        settings: settings.into_iter().map(setting).collect(),
         ..Default::default()
     };
     stage.lock().by_key = create_topic(stage, client, request).await?;

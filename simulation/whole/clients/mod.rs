@@ -389,11 +389,12 @@ impl Clients {
         let by_key = KINDS_BY_KEY.iter().copied().filter(|_| shared.options.by_key);
         let subscribers = [Kind::Subscriber; 3].into_iter().filter(|_| shared.options.subscribers);
         let workers = WORKERS.iter().copied().filter(|_| shared.options.workers);
+        let crowd = [Kind::ConditionalWriter; 12].into_iter().filter(|_| shared.options.fills_outcomes);
         let native = || NativeProducer::new((1..=shared.options.nodes).collect(), bank::tellers::TIMEOUT_MS);
         let table = || shared.compacted.clone().expect("the run has the topic");
         let kinds = usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet);
         let kinds = match shared.options.focus {
-            Some(focus) => kinds_of(focus).to_vec(),
+            Some(focus) => Vec::from_iter(kinds_of(focus).iter().copied().chain(crowd)),
             None => kinds.chain(of_compacted).chain(of_bank).chain(subscribers).chain(workers).chain(by_key).collect(),
         };
         for (id, kind) in (1..).zip(kinds) {

@@ -31,6 +31,8 @@ mod snapshots;
 mod verified;
 mod zones;
 
+pub use archived::store::{SimStore, LOCATION};
+
 use super::options::Options;
 use super::stage::Stage;
 use crate::rule::Rule;

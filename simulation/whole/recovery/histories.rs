@@ -19,6 +19,9 @@ use std::time::Duration;
 
 const KEPT: &str = "kept";
 const AGAIN: &str = "again";
+/// It is raised before the first backup.
+const FENCE: &str = "holder";
+const TOKEN: u64 = 2;
 const LEASE: Duration = Duration::from_secs(4);
 /// A client hears within this time that its history is over.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
@@ -74,6 +77,11 @@ pub async fn outlive(scene: &mut Scene) -> Judged {
             clients.receipts.clear();
         }
         clients.use_topic(scene, KEPT, history).await?;
+        if history == 0 {
+            let raise = async || said(scene.client.raise_fence(KEPT, 0, FENCE, TOKEN).await);
+            scene.until("a fence is raised", raise).await?;
+        }
+        check_fence(scene, history).await?;
         if history == 0 || scene.chance(0.5) {
             match backup::take(&scene.client, &copier, Path::new(FOLDER)).await {
                 Ok((backup, _)) => backups.push(backup.time.0.to_string()),
@@ -86,6 +94,22 @@ pub async fn outlive(scene: &mut Scene) -> Judged {
         clients.take_lock(scene).await?;
     }
     Ok(())
+}
+
+/// An earlier holder is refused in every history.
+async fn check_fence(scene: &Scene, history: u64) -> Judged {
+    let stale = AppendConditions { fence: Some((FENCE.into(), TOKEN - 1)), ..AppendConditions::default() };
+    let batch = stubs::batch(scene.shared.payloads(1), 1, 8, None);
+    let append = async || match scene.client.append(KEPT, 0, batch.clone(), &stale).await {
+        Err(error) if error.reason() == Some(Reason::Fenced) => Ok(None),
+        appended => said(appended).map(|receipt| Some(receipt.offset)),
+    };
+    match scene.until("an earlier holder gets a response", append).await? {
+        Some(offset) => {
+            Err((rule::FENCE_HOLDS, format!("history {history} accepts a fenced token at offset {offset}")))
+        }
+        None => Ok(()),
+    }
 }
 
 impl Clients {

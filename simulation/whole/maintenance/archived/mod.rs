@@ -9,7 +9,7 @@
 
 mod incidents;
 mod model;
-mod store;
+pub mod store;
 mod successors;
 
 use super::cluster::{said, Cluster, NODES};
@@ -25,10 +25,9 @@ use model::{Model, RECORD_BYTES};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::time::Duration;
-use store::SimStore;
+use store::{SimStore, LOCATION};
 
 const TOPIC: &str = "events";
-const LOCATION: &str = "s3://simulated";
 /// Both are far beyond what a run writes.
 const AMPLE: Retention = Retention::new(Some(3_600_000), Some(1 << 30));
 

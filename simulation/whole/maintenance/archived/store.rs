@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub const LOCATION: &str = "s3://simulated";
 pub const LATE_US_MAX: u64 = 12_000_000;
 const LISTED_AT_ONCE: usize = 20;
 
