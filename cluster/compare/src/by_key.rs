@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::keys::{call, channel_to, messages as etcd, Numbers};
 use crate::lanes::{drive, Lane};
 use crate::load::{Load, Measured, Mode, Timing};
-use crate::servers::CpuProbe;
+use crate::usage::Probe;
 use async_trait::async_trait;
 use std::sync::atomic::Ordering;
 use tokio::sync::Mutex;
@@ -31,7 +31,7 @@ pub async fn load(
     numbers: &Numbers,
     load: &Load,
     timing: Timing,
-    cpu: CpuProbe,
+    probe: Probe,
 ) -> Result<Measured, Failure> {
     let channels = (0..connections).map(|_| channel_to(url)).collect::<Result<Vec<_>, _>>()?;
     let mut lanes = Vec::new();
@@ -47,7 +47,7 @@ pub async fn load(
         client.swap().await?;
         lanes.push((client, 1));
     }
-    drive(lanes, load, timing, cpu).await
+    drive(lanes, load, timing, probe).await
 }
 
 /// The only user of one key.

@@ -4,7 +4,7 @@
 use crate::failure::Failure;
 use crate::lanes::{drive, open_lanes, Lane};
 use crate::load::{Load, Measured, Mode, Timing};
-use crate::servers::CpuProbe;
+use crate::usage::Probe;
 use async_trait::async_trait;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
@@ -34,14 +34,14 @@ pub async fn load(
     numbers: &Numbers,
     load: &Load,
     timing: Timing,
-    cpu: CpuProbe,
+    probe: Probe,
 ) -> Result<Measured, Failure> {
     let puts = || async { Ok(Puts::new(channel_to(url)?, numbers, load)) };
     if load.mode != Mode::Watched {
-        return drive(open_lanes(load, connections, puts).await?, load, timing, cpu).await;
+        return drive(open_lanes(load, connections, puts).await?, load, timing, probe).await;
     }
     let watched = || async { Watched::open(url, connections, puts().await?).await };
-    drive(open_lanes(load, connections, watched).await?, load, timing, cpu).await
+    drive(open_lanes(load, connections, watched).await?, load, timing, probe).await
 }
 
 /// Puts over one connection.

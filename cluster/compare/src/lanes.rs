@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::load::{Acks, Load, Measured, Timing, Window};
-use crate::servers::CpuProbe;
+use crate::usage::Probe;
 use async_trait::async_trait;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ pub async fn drive<L: Lane>(
     lanes: Vec<(L, usize)>,
     load: &Load,
     timing: Timing,
-    probe: CpuProbe,
+    probe: Probe,
 ) -> Result<Measured, Failure> {
     let window = Window::begin(timing);
     let (mut acks, mut tasks) = (Vec::new(), JoinSet::new());
@@ -67,12 +67,12 @@ pub async fn drive<L: Lane>(
         let all = tokio::time::timeout_at(window.end() + GRACE, all).await;
         all.unwrap_or_else(|_| Err(Failure::Failed(format!("appends were not answered within {GRACE:?}"))))
     };
-    let ((), cpu) = tokio::try_join!(all, async { Ok(window.cpu(probe).await) })?;
+    let ((), usage) = tokio::try_join!(all, async { Ok(window.usage(probe).await) })?;
     let mut total = Acks::default();
     for noted in acks {
         total.add(&noted.lock().expect("no task panics while it notes"));
     }
-    total.measured(&window, cpu)
+    total.measured(&window, usage)
 }
 
 async fn repeat<L: Lane>(lane: Arc<L>, noted: Arc<Mutex<Acks>>, records: usize, window: Window) -> Result<(), Failure> {

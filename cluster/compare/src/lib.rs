@@ -11,7 +11,8 @@
 //! | `by_key` | conditional writes and linearizable reads, each client on its own key |
 //! | `librdkafka` | the producer and consumer that load both Balsa and Kafka |
 //! | `leaders` | the check that leaders are spread over the nodes |
-//! | `ground`, `servers` | the directory and the ports; processes, what they cost and their end |
+//! | `ground`, `servers` | the directory and the ports; processes and their end |
+//! | `usage` | the CPU time and disk writes of those processes |
 //! | `machine` | the processor time that the machine's host kept from it |
 //! | `outcome`, `statistics`, `table` | what was seen, and how it is shown |
 
@@ -35,3 +36,4 @@ pub mod run;
 pub mod servers;
 pub mod statistics;
 pub mod table;
+pub mod usage;

@@ -7,7 +7,7 @@ use crate::command_line::Options;
 use crate::failure::Failure;
 use crate::load::{Acks, Load, Measured, Timing, Traffic, Window};
 use crate::peers::NODES;
-use crate::servers::CpuProbe;
+use crate::usage::Probe;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
@@ -74,7 +74,7 @@ impl Clients {
         load: &Load,
         traffic: Traffic,
         timing: Timing,
-        probe: CpuProbe,
+        probe: Probe,
     ) -> Result<Measured, Failure> {
         LazyLock::force(&EPOCH);
         let mut producer = config(servers);
@@ -89,19 +89,19 @@ impl Clients {
         let (offsets, sender) = blocking(move || Ok((sender.reach_all(partitions)?, sender))).await?;
         let Some(rate) = traffic.records_per_s else {
             let window = Window::begin(timing);
-            let (acks, cpu) = tokio::join!(blocking(move || sender.saturate(window)), window.cpu(probe));
-            return acks?.measured(&window, cpu);
+            let (acks, usage) = tokio::join!(blocking(move || sender.saturate(window)), window.usage(probe));
+            return acks?.measured(&window, usage);
         };
         let consumer = config(servers);
         let consumer = blocking(move || connect_consumer(consumer, &offsets)).await?;
         let (start, window) = (Instant::now(), Window::begin(timing));
         let expected = schedule(start, window, rate).filter(|due| window.holds(*due)).count();
-        let (sent, received, cpu) = tokio::join!(
+        let (sent, received, usage) = tokio::join!(
             blocking(move || sender.pace(schedule(start, window, rate))),
             blocking(move || consume(&consumer, window, expected)),
-            window.cpu(probe),
+            window.usage(probe),
         );
-        sent.and(received)?.measured(&window, cpu)
+        sent.and(received)?.measured(&window, usage)
     }
 }
 

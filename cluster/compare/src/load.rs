@@ -4,7 +4,7 @@
 //! is acknowledged.
 
 use crate::failure::Failure;
-use crate::servers::CpuProbe;
+use crate::usage::{Probe, Usage};
 use hdrhistogram::Histogram;
 use std::time::{Duration, Instant};
 
@@ -109,12 +109,12 @@ impl Window {
         self.to - self.from
     }
 
-    /// Processor time that `probe` counts while acknowledgements count.
-    pub async fn cpu(self, probe: CpuProbe) -> Duration {
+    /// The usage that `probe` counts while acknowledgements count.
+    pub async fn usage(self, probe: Probe) -> Usage {
         tokio::time::sleep_until(self.from.into()).await;
-        let before = probe.time();
+        let before = probe.read();
         tokio::time::sleep_until(self.to.into()).await;
-        probe.time().saturating_sub(before)
+        probe.read().since(before)
     }
 }
 
@@ -155,10 +155,10 @@ impl Acks {
     ///
     /// # Errors
     /// `Failed` if nothing was acknowledged.
-    pub fn measured(&self, window: &Window, cpu: Duration) -> Result<Measured, Failure> {
+    pub fn measured(&self, window: &Window, usage: Usage) -> Result<Measured, Failure> {
         let ms = |quantile| self.latency_us.value_at_quantile(quantile) as f64 / 1e3;
         let latency = Latency { p50_ms: ms(0.5), p99_ms: ms(0.99), p999_ms: ms(0.999) };
-        Measured::new(self.records as f64 / window.length().as_secs_f64(), latency, cpu, window.length())
+        Measured::new(self.records as f64 / window.length().as_secs_f64(), latency, usage, window.length())
     }
 }
 
@@ -182,6 +182,9 @@ pub struct Measured {
     pub latency: Latency,
     /// Of all servers together, in seconds for 100,000 records.
     pub cpu_s_per_100k: f64,
+    /// What all servers together wrote to disk.
+    pub written_bytes_per_record: f64,
+    pub client_cpu_us_per_record: f64,
     /// The part of the machine's processor time that its host took away meanwhile.
     pub stolen_part: f64,
 }
@@ -194,12 +197,19 @@ impl Measured {
 
     /// # Errors
     /// `Failed` if the rate is zero: there is nothing to compare.
-    pub fn new(records_per_s: f64, latency: Latency, cpu: Duration, measured: Duration) -> Result<Measured, Failure> {
+    pub fn new(records_per_s: f64, latency: Latency, usage: Usage, measured: Duration) -> Result<Measured, Failure> {
         if records_per_s <= 0.0 {
             return Err(Failure::Failed("nothing was acknowledged in the measured time".to_string()));
         }
         let records = records_per_s * measured.as_secs_f64();
-        Ok(Measured { records_per_s, latency, cpu_s_per_100k: cpu.as_secs_f64() / records * 1e5, stolen_part: 0.0 })
+        Ok(Measured {
+            records_per_s,
+            latency,
+            cpu_s_per_100k: usage.server_cpu.as_secs_f64() / records * 1e5,
+            written_bytes_per_record: usage.server_written_bytes as f64 / records,
+            client_cpu_us_per_record: usage.client_cpu.as_secs_f64() * 1e6 / records,
+            stolen_part: 0.0,
+        })
     }
 }
 
@@ -225,9 +235,16 @@ mod tests {
         for at in 1..=100 {
             acks.note(Duration::from_millis(at), 10);
         }
-        let measured = acks.measured(&window, Duration::from_millis(500)).expect("there were acknowledgements");
+        let usage = Usage {
+            server_cpu: Duration::from_millis(500),
+            server_written_bytes: 600_000,
+            client_cpu: Duration::from_millis(250),
+        };
+        let measured = acks.measured(&window, usage).expect("there were acknowledgements");
         assert_eq!(measured.records_per_s, 500.0);
         assert_eq!(measured.cpu_s_per_100k, 50.0);
+        assert_eq!(measured.written_bytes_per_record, 600.0);
+        assert_eq!(measured.client_cpu_us_per_record, 250.0);
         let Latency { p50_ms, p99_ms, p999_ms } = measured.latency;
         for (figure, expected) in [(p50_ms, 50.0), (p99_ms, 99.0), (p999_ms, 100.0)] {
             assert!((figure - expected).abs() < 0.1, "{measured:?}");
@@ -237,6 +254,6 @@ mod tests {
     #[test]
     fn silence_is_a_failure_and_not_a_rate_of_zero() {
         let window = Window::begin(Timing { warmup: Duration::ZERO, measured: Duration::from_secs(1) });
-        assert!(Acks::default().measured(&window, Duration::ZERO).is_err());
+        assert!(Acks::default().measured(&window, Usage::default()).is_err());
     }
 }

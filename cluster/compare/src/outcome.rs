@@ -81,6 +81,8 @@ pub fn medians<'a>(measured: impl Iterator<Item = &'a Measured> + Clone) -> Opti
             p999_ms: median(measured.clone().map(|one| one.latency.p999_ms))?,
         },
         cpu_s_per_100k: median(measured.clone().map(|one| one.cpu_s_per_100k))?,
+        written_bytes_per_record: median(measured.clone().map(|one| one.written_bytes_per_record))?,
+        client_cpu_us_per_record: median(measured.clone().map(|one| one.client_cpu_us_per_record))?,
         stolen_part: median(measured.map(|one| one.stolen_part))?,
     })
 }
@@ -146,6 +148,8 @@ fn measured_json(measured: &Measured) -> Value {
         "records_per_s": measured.records_per_s, "p50_ms": p50_ms, "p99_ms": p99_ms, "p999_ms": p999_ms,
         "cpu_s_per_100k": measured.cpu_s_per_100k, "stolen_part": measured.stolen_part,
         "cpu_us_per_record": measured.cpu_us_per_record(),
+        "written_bytes_per_record": measured.written_bytes_per_record,
+        "client_cpu_us_per_record": measured.client_cpu_us_per_record,
     })
 }
 

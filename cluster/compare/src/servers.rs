@@ -1,14 +1,14 @@
-//! The processes of one cluster: started so that they can't outlive us, their processor time, and their end.
+//! The processes of one cluster: started so that they can't outlive us, and their end.
 //!
 //! Each server is one process. Invariant: when a `Servers` is dropped none of its processes is left.
 
 use crate::failure::Failure;
+use crate::usage::Probe;
 use rustix::process::{set_parent_process_death_signal, Signal};
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 /// Lines of a server's log that a failure shows.
 const LOG_LINES: usize = 8;
@@ -24,12 +24,6 @@ struct Server {
     name: String,
     child: Child,
     log: PathBuf,
-}
-
-/// Reads the processor time of the servers that ran when it was made; outlives the borrow of the cluster.
-#[derive(Clone, Debug)]
-pub struct CpuProbe {
-    pids: Vec<u32>,
 }
 
 impl Servers {
@@ -76,9 +70,9 @@ impl Servers {
         Failure::Failed(format!("{text}\n{}", said.join("\n")))
     }
 
-    /// The probe of their processor time.
-    pub fn cpu(&self) -> CpuProbe {
-        CpuProbe { pids: self.running.iter().map(|server| server.child.id()).collect() }
+    /// A probe of the servers that run now.
+    pub fn probe(&self) -> Probe {
+        Probe::new(self.running.iter().map(|server| server.child.id()).collect())
     }
 
     /// Kills one server, as `kill -9` does, and waits until it is gone.
@@ -103,23 +97,6 @@ impl Drop for Servers {
     }
 }
 
-impl CpuProbe {
-    /// User and system time of all the servers so far, ended children included.
-    pub fn time(&self) -> Duration {
-        let stats = self.pids.iter().filter_map(|pid| fs::read_to_string(format!("/proc/{pid}/stat")).ok());
-        let ticks: u64 = stats.filter_map(|line| parse_stat(&line)).sum();
-        Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
-    }
-}
-
-/// Ticks of the process and its ended children, from a line of `/proc/PID/stat`.
-fn parse_stat(line: &str) -> Option<u64> {
-    // The name in parentheses may hold blanks and parentheses; nothing behind it does.
-    let (_, rest) = line.rsplit_once(')')?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    (11..15).map(|at| fields.get(at)?.parse::<u64>().ok()).sum()
-}
-
 fn last_lines(log: &PathBuf) -> String {
     let text = fs::read(log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
@@ -128,15 +105,4 @@ fn last_lines(log: &PathBuf) -> String {
     }
     let last: Vec<String> = lines.iter().rev().take(LOG_LINES).rev().map(|line| format!("    {line}")).collect();
     last.join("\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_with_parentheses_does_not_shift_the_fields() {
-        let line = "42 (a) b (c)) S 7 42 42 0 -1 4194304 500 0 0 0 11 22 33 44 20 0 1 0 100 0 0";
-        assert_eq!(parse_stat(line), Some(110));
-    }
 }

@@ -5,10 +5,12 @@ use crate::outcome::{medians, Failover, Outcome, Pairing, Reads};
 use crate::rows::{Row, ROWS};
 use crate::statistics::{median, ratio, Ratio};
 
-const HEADS: [&str; 10] = [
+const HEADS: [&str; 12] = [
     "",
     "records/s",
     "CPU µs/record",
+    "disk B/record",
+    "client µs/record",
     "p50 ms",
     "p99 ms",
     "p99.9 ms",
@@ -91,12 +93,16 @@ fn reads_cells(reads: &[Reads]) -> Vec<Vec<String>> {
 }
 
 fn figures(measured: &Measured) -> Vec<String> {
-    let cpu = measured.cpu_us_per_record();
-    let cpu = if cpu < 10.0 { format!("{cpu:.2}") } else { format!("{cpu:.1}") };
+    let micros = |us: f64| if us < 10.0 { format!("{us:.2}") } else { format!("{us:.1}") };
+    let costs = vec![
+        micros(measured.cpu_us_per_record()),
+        grouped(measured.written_bytes_per_record),
+        micros(measured.client_cpu_us_per_record),
+    ];
     let Latency { p50_ms, p99_ms, p999_ms } = measured.latency;
     let latency = [p50_ms, p99_ms, p999_ms].map(|ms| if ms.is_nan() { "-".to_string() } else { format!("{ms:.2}") });
     let stolen = format!("{:.0} %", measured.stolen_part * 100.0);
-    [vec![grouped(measured.records_per_s), cpu], latency.to_vec(), vec![stolen]].concat()
+    [vec![grouped(measured.records_per_s)], costs, latency.to_vec(), vec![stolen]].concat()
 }
 
 fn spread(ratio: &Ratio) -> String {
@@ -151,7 +157,14 @@ mod tests {
 
     fn measured(records_per_s: f64, p99_ms: f64) -> Measured {
         let latency = Latency { p50_ms: p99_ms / 2.0, p99_ms, p999_ms: p99_ms * 5.0 };
-        Measured { records_per_s, latency, cpu_s_per_100k: 2.5, stolen_part: 0.08 }
+        Measured {
+            records_per_s,
+            latency,
+            cpu_s_per_100k: 2.5,
+            written_bytes_per_record: 1200.0,
+            client_cpu_us_per_record: 4.5,
+            stolen_part: 0.08,
+        }
     }
 
     fn outcome() -> Outcome {
@@ -176,10 +189,10 @@ mod tests {
     fn the_table_reads_like_this() {
         let expected = "\
 unary-64: single records of 100 B, one call each, 64 in flight
-                               records/s  CPU µs/record  p50 ms  p99 ms  p99.9 ms  stolen  Balsa/it  round by round  p99 Balsa/it
-  Balsa 0.1.0                     30,000           25.0    1.00    2.00     10.00     8 %
-  etcd 3.4.23                      7,500           25.0    4.00    8.00     40.00     8 %      3.33    3.00 to 4.00          0.25
-  Kafka 4.4.0 (does not sync)    100,000           25.0    4.00    8.00     40.00     8 %      12.3    12.3 to 12.3          0.25
+                               records/s  CPU µs/record  disk B/record  client µs/record  p50 ms  p99 ms  p99.9 ms  stolen  Balsa/it  round by round  p99 Balsa/it
+  Balsa 0.1.0                     30,000           25.0          1,200              4.50    1.00    2.00     10.00     8 %
+  etcd 3.4.23                      7,500           25.0          1,200              4.50    4.00    8.00     40.00     8 %      3.33    3.00 to 4.00          0.25
+  Kafka 4.4.0 (does not sync)    100,000           25.0          1,200              4.50    4.00    8.00     40.00     8 %      12.3    12.3 to 12.3          0.25
 
 failover: kill -9 of the leader, to the next acknowledged append
                median s  least  greatest  kills
@@ -200,6 +213,8 @@ skipped: the other Balsa: name its binary with --other-balsa
         assert_eq!(json["seconds"], 5);
         assert_eq!(json["rows"][0]["rounds"].as_array().map(Vec::len), Some(2));
         assert_eq!(json["rows"][0]["peer_median"]["records_per_s"], 7_500.0);
+        assert_eq!(json["rows"][0]["peer_median"]["written_bytes_per_record"], 1200.0);
+        assert_eq!(json["rows"][0]["rounds"][0]["balsa"]["client_cpu_us_per_record"], 4.5);
         assert_eq!(json["rows"][1]["syncs"], false);
         assert!(json["rows"][2]["ratio"].is_null());
         assert_eq!(json["failover"][0]["median_s"], 1.5);

@@ -29,12 +29,13 @@ async fn the_bound_acknowledges_every_kind_of_load_and_leaves_nothing() {
             measured.records_per_s > 0.0 && measured.latency.p50_ms <= measured.latency.p99_ms,
             "{load:?}: {measured:?}"
         );
+        assert!(measured.written_bytes_per_record >= 2.0 * record_bytes as f64, "a majority writes: {measured:?}");
     }
     bound.attempt(0).await.expect("it still takes a single record");
-    let probe = bound.servers().cpu();
-    assert!(probe.time() > Duration::ZERO, "its processes did something");
+    let probe = bound.servers().probe();
+    assert!(probe.read().server_cpu > Duration::ZERO, "its processes did something");
     bound.stop();
-    assert_eq!(probe.time(), Duration::ZERO, "no process is left");
+    assert_eq!(probe.read().server_cpu, Duration::ZERO, "no process is left");
     let dir = ground.cluster(bound.key()).expect("an empty directory");
     drop(ground);
     assert!(!dir.exists(), "no data is left");

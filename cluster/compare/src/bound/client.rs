@@ -3,7 +3,7 @@
 use super::inbox::Inbox;
 use crate::failure::Failure;
 use crate::load::{Acks, Load, Measured, Timing, Window};
-use crate::servers::CpuProbe;
+use crate::usage::Probe;
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -23,7 +23,7 @@ pub async fn drive(
     load: &Load,
     connections: usize,
     timing: Timing,
-    probe: CpuProbe,
+    probe: Probe,
 ) -> Result<Measured, Failure> {
     let window = Window::begin(timing);
     let mut answers = Vec::new();
@@ -43,8 +43,8 @@ pub async fn drive(
         }
         Ok::<Acks, Failure>(total)
     };
-    let (total, cpu) = tokio::try_join!(all, async { Ok(window.cpu(probe).await) })?;
-    total.measured(&window, cpu)
+    let (total, usage) = tokio::try_join!(all, async { Ok(window.usage(probe).await) })?;
+    total.measured(&window, usage)
 }
 
 fn keep_in_flight(address: SocketAddr, load: &Load, share: usize, window: Window) -> io::Result<Acks> {

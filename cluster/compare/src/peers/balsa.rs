@@ -20,7 +20,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::Duration;
 use tokio::process::Command;
 
@@ -100,7 +100,30 @@ impl Balsa {
         let leader = leaders.first().ok_or_else(|| Failure::Failed(format!("{topic} has no leader")))?;
         let url = format!("http://{}", self.clients[*leader as usize - 1]);
         let store = Store::Topic(topic.to_string());
-        by_key::load(&url, store, self.connections, &self.keys, load, timing, self.servers.cpu()).await
+        by_key::load(&url, store, self.connections, &self.keys, load, timing, self.servers.probe()).await
+    }
+
+    async fn load_with_bench(&self, topic: &str, load: &Load, timing: Timing) -> Result<Measured, Failure> {
+        let mut bench = self.bench(topic, load, timing);
+        let bench = bench.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(Failure::io("run balsa"))?;
+        let probe = self.servers.probe().with_client(bench.id());
+        let (output, usage) = tokio::join!(bench.wait_with_output(), Window::begin(timing).usage(probe));
+        let said = printed(output)?;
+        let bench: Value = serde_json::from_str(&said).map_err(|error| Failure::of("balsa bench", error))?;
+        let figure = |name: &str| {
+            let figure = bench[name].as_f64();
+            figure.ok_or_else(|| Failure::Failed(format!("balsa bench told no {name} but {said}")))
+        };
+        let latency = Latency { p50_ms: figure("p50_ms")?, p99_ms: figure("p99_ms")?, p999_ms: figure("p999_ms")? };
+        let mut measured = Measured::new(figure("records_per_s")?, latency, usage, timing.measured)?;
+        // The bench first opens a session per partition, so our window is early. Its own figures take precedence.
+        if let Ok(cpu_s) = figure("server_cpu_s_per_100k") {
+            measured.cpu_s_per_100k = cpu_s;
+        }
+        if let Ok(bytes) = figure("server_written_bytes_per_100k") {
+            measured.written_bytes_per_record = bytes / 1e5;
+        }
+        Ok(measured)
     }
 
     async fn until_spread(&mut self, topic: &str) -> Result<(), Failure> {
@@ -245,7 +268,7 @@ impl Peer for Balsa {
             let urls: Vec<String> = self.clients.iter().map(|address| format!("http://{address}")).collect();
             let channels = urls.iter().map(|url| channel_to(url)).collect::<Result<Vec<_>, _>>()?;
             let leader = &urls[until_ready(&mut self.servers, READY_TIMEOUT, || leader_of(&channels)).await?];
-            return keys::load(leader, self.connections, &self.keys, load, timing, self.servers.cpu()).await;
+            return keys::load(leader, self.connections, &self.keys, load, timing, self.servers.probe()).await;
         }
         if let Mode::Librdkafka(traffic) = load.mode {
             if !self.has_librdkafka_topic {
@@ -253,7 +276,7 @@ impl Peer for Balsa {
                 self.has_librdkafka_topic = true;
             }
             self.until_spread(librdkafka::TOPIC).await?;
-            return self.librdkafka.load(&self.clients.join(","), load, traffic, timing, self.servers.cpu()).await;
+            return self.librdkafka.load(&self.clients.join(","), load, traffic, timing, self.servers.probe()).await;
         }
         self.topics += 1;
         let topic = format!("compare-{}", self.topics);
@@ -266,23 +289,13 @@ impl Peer for Balsa {
         }
         if matches!(load.mode, Mode::Produced(_) | Mode::Consumed) {
             self.kafka.find()?;
-            let measured = self.kafka.load(&self.clients.join(","), &topic, load, timing, self.servers.cpu()).await;
+            let measured = self.kafka.load(&self.clients.join(","), &topic, load, timing, self.servers.probe()).await;
             answer(self.command(&["topic", "delete", &topic])).await?;
             return measured;
         }
-        // The bench first opens a session per partition, so this window is early. Its own CPU figure takes precedence.
-        let (window, bench) = (Window::begin(timing), self.bench(&topic, load, timing));
-        let (said, cpu) = tokio::join!(answer(bench), window.cpu(self.servers.cpu()));
+        let measured = self.load_with_bench(&topic, load, timing).await;
         answer(self.command(&["topic", "delete", &topic])).await?;
-        let said = said?;
-        let bench: Value = serde_json::from_str(&said).map_err(|error| Failure::of("balsa bench", error))?;
-        let figure = |name: &str| {
-            let figure = bench[name].as_f64();
-            figure.ok_or_else(|| Failure::Failed(format!("balsa bench told no {name} but {said}")))
-        };
-        let latency = Latency { p50_ms: figure("p50_ms")?, p99_ms: figure("p99_ms")?, p999_ms: figure("p999_ms")? };
-        let measured = Measured::new(figure("records_per_s")?, latency, cpu, timing.measured)?;
-        Ok(Measured { cpu_s_per_100k: figure("server_cpu_s_per_100k").unwrap_or(measured.cpu_s_per_100k), ..measured })
+        measured
     }
 
     async fn leader(&mut self) -> Result<usize, Failure> {
@@ -317,7 +330,11 @@ async fn leaders(program: &Path, servers: &str, topic: &str) -> Result<Vec<i64>,
 
 /// What the program prints.
 async fn answer(mut command: Command) -> Result<String, Failure> {
-    let output = command.output().await.map_err(Failure::io("run balsa"))?;
+    printed(command.output().await)
+}
+
+fn printed(output: io::Result<Output>) -> Result<String, Failure> {
+    let output = output.map_err(Failure::io("run balsa"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

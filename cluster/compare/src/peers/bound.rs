@@ -82,7 +82,7 @@ impl Peer for Bound {
     }
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {
-        client::drive(self.first, load, self.connections, timing, self.servers.cpu()).await
+        client::drive(self.first, load, self.connections, timing, self.servers.probe()).await
     }
 
     async fn leader(&mut self) -> Result<usize, Failure> {

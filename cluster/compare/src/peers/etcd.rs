@@ -90,12 +90,12 @@ impl Peer for Etcd {
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {
         let url = &self.clients[leader_of(&self.channels).await?];
-        let cpu = self.servers.cpu();
+        let probe = self.servers.probe();
         match load.mode {
             Mode::Swap | Mode::Lookup => {
-                by_key::load(url, Store::Etcd, self.connections, &self.keys, load, timing, cpu).await
+                by_key::load(url, Store::Etcd, self.connections, &self.keys, load, timing, probe).await
             }
-            _ => keys::load(url, self.connections, &self.keys, load, timing, cpu).await,
+            _ => keys::load(url, self.connections, &self.keys, load, timing, probe).await,
         }
     }
 

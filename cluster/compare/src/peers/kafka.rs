@@ -9,7 +9,8 @@ use crate::ground::{find_program, free_ports, Ground};
 use crate::leaders::until_spread;
 use crate::librdkafka::{self, Clients};
 use crate::load::{Latency, Load, Measured, Mode, Timing};
-use crate::servers::{CpuProbe, Servers};
+use crate::servers::Servers;
+use crate::usage::Probe;
 use async_trait::async_trait;
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -90,7 +91,7 @@ impl Programs {
         topic: &str,
         load: &Load,
         timing: Timing,
-        probe: CpuProbe,
+        probe: Probe,
     ) -> Result<Measured, Failure> {
         let batch_bytes = match load.mode {
             Mode::Produced(batch_bytes) => batch_bytes,
@@ -98,10 +99,10 @@ impl Programs {
         };
         let first = self.perform(servers, topic, (load, batch_bytes), FIRST).await?;
         let records = first.0 * timing.measured.as_secs_f64();
-        let before = probe.time();
+        let before = probe.read();
         let (records_per_s, latency) = self.perform(servers, topic, (load, batch_bytes), records).await?;
-        let cpu = probe.time().saturating_sub(before);
-        Measured::new(records_per_s, latency, cpu, Duration::from_secs_f64(records / records_per_s))
+        let usage = probe.read().since(before);
+        Measured::new(records_per_s, latency, usage, Duration::from_secs_f64(records / records_per_s))
     }
 
     async fn consume(
@@ -110,18 +111,18 @@ impl Programs {
         topic: &str,
         load: &Load,
         timing: Timing,
-        probe: CpuProbe,
+        probe: Probe,
     ) -> Result<Measured, Failure> {
         let batch_bytes = 16 << 10;
         let records = READ_BYTES_PER_S / load.record_bytes as f64 * timing.measured.as_secs_f64();
         self.perform(servers, topic, (load, batch_bytes), records).await?;
-        let (count, before) = (format!("{records:.0}"), probe.time());
+        let (count, before) = (format!("{records:.0}"), probe.read());
         let words = ["--bootstrap-server", servers, "--topic", topic, "--num-records", &count, "--hide-header"];
         let said = self.run(&[&["org.apache.kafka.tools.ConsumerPerformance"][..], &words].concat()).await?;
-        let cpu = probe.time().saturating_sub(before);
+        let usage = probe.read().since(before);
         let records_per_s =
             fetched(&said).ok_or_else(|| Failure::Failed(format!("ConsumerPerformance said {said}")))?;
-        Measured::new(records_per_s, Latency::NONE, cpu, Duration::from_secs_f64(records / records_per_s))
+        Measured::new(records_per_s, Latency::NONE, usage, Duration::from_secs_f64(records / records_per_s))
     }
 
     async fn perform(
@@ -256,13 +257,13 @@ impl Peer for Kafka {
                 self.has_librdkafka_topic = true;
             }
             self.until_spread(librdkafka::TOPIC).await?;
-            return self.librdkafka.load(&self.address(), load, traffic, timing, self.servers.cpu()).await;
+            return self.librdkafka.load(&self.address(), load, traffic, timing, self.servers.probe()).await;
         }
         self.topics += 1;
         let (topic, address) = (format!("compare-{}", self.topics), self.address());
         create(&self.programs, &address, &topic, self.partitions).await?;
         self.until_spread(&topic).await?;
-        let measured = self.programs.load(&address, &topic, load, timing, self.servers.cpu()).await;
+        let measured = self.programs.load(&address, &topic, load, timing, self.servers.probe()).await;
         // Followers keep fetching idle partitions, which would slow down later rounds.
         self.programs.run(&[TOPIC_COMMAND, "--bootstrap-server", &address, "--delete", "--topic", &topic]).await?;
         measured
