@@ -2,6 +2,7 @@
 //!
 //! Each client has its own key, so a conflict or a missing key fails the measurement.
 
+use crate::cheap::calls::{self, Prepared};
 use crate::failure::Failure;
 use crate::keys::{call, channel_to, messages as etcd, Numbers};
 use crate::lanes::{drive, Lane};
@@ -11,6 +12,9 @@ use async_trait::async_trait;
 use std::sync::atomic::Ordering;
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
+
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const READ_KEY: &str = "/balsa.v1.Records/ReadKey";
 
 /// Where the keys are.
 #[derive(Clone, Debug)]
@@ -46,6 +50,10 @@ pub async fn load(
         };
         client.swap().await?;
         lanes.push((client, 1));
+    }
+    if load.cheap {
+        let lookups = lanes.iter().map(|(client, _)| client.prepare_lookup(url)).collect::<Result<_, _>>()?;
+        return calls::look_up(url, lookups, connections, load, timing, probe).await;
     }
     drive(lanes, load, timing, probe).await
 }
@@ -110,12 +118,18 @@ impl Client {
     async fn look_up(&self) -> Result<(), Failure> {
         let key = self.key.clone();
         let found: Found = match &self.store {
-            Store::Etcd => call(&self.channel, "/etcdserverpb.KV/Range", etcd::Range { key }).await?,
-            Store::Topic(topic) => {
-                call(&self.channel, "/balsa.v1.Records/ReadKey", balsa::ReadKey { topic: topic.clone(), key }).await?
-            }
+            Store::Etcd => call(&self.channel, RANGE, etcd::Range { key }).await?,
+            Store::Topic(topic) => call(&self.channel, READ_KEY, balsa::ReadKey { topic: topic.clone(), key }).await?,
         };
-        (found.records.len() == 1).then_some(()).ok_or_else(|| Failure::of(&self.key, "the key is absent"))
+        found.check()
+    }
+
+    fn prepare_lookup(&self, url: &str) -> Result<Prepared, Failure> {
+        let key = self.key.clone();
+        match &self.store {
+            Store::Etcd => Prepared::new(url, RANGE, &etcd::Range { key }),
+            Store::Topic(topic) => Prepared::new(url, READ_KEY, &balsa::ReadKey { topic: topic.clone(), key }),
+        }
     }
 }
 
@@ -132,9 +146,15 @@ impl Lane for Client {
 
 /// etcd's `RangeResponse` and Balsa's `ReadKeyResponse` have their records under the same field number.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Found {
+pub(crate) struct Found {
     #[prost(message, repeated, tag = "2")]
     records: Vec<etcd::Nothing>,
+}
+
+impl Found {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        (self.records.len() == 1).then_some(()).ok_or_else(|| Failure::of("a lookup", "the key is absent"))
+    }
 }
 
 /// The fields of `balsa.proto` that we need.

@@ -1,6 +1,7 @@
 //! Loads on keys, over etcd's API: puts, transactions of puts, and puts that many watchers are told of. etcd and Balsa are
 //! loaded by the same code.
 
+use crate::cheap;
 use crate::failure::Failure;
 use crate::lanes::{drive, open_lanes, Lane};
 use crate::load::{Load, Measured, Mode, Timing};
@@ -20,9 +21,12 @@ use tonic_prost::ProstCodec;
 pub type Numbers = Arc<AtomicU64>;
 
 /// As many keys are put in turn, where old ones have to leave room.
-const KEYS: u64 = 10_000;
+pub(crate) const KEYS: u64 = 10_000;
 /// Who is told of each put.
-const WATCHERS: u32 = 1_000;
+pub(crate) const WATCHERS: u32 = 1_000;
+
+pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// Puts a load to the node that listens there, and measures.
 ///
@@ -37,11 +41,13 @@ pub async fn load(
     probe: Probe,
 ) -> Result<Measured, Failure> {
     let puts = || async { Ok(Puts::new(channel_to(url)?, numbers, load)) };
-    if load.mode != Mode::Watched {
-        return drive(open_lanes(load, connections, puts).await?, load, timing, probe).await;
-    }
     let watched = || async { Watched::open(url, connections, puts().await?).await };
-    drive(open_lanes(load, connections, watched).await?, load, timing, probe).await
+    match load.mode {
+        Mode::Watched if load.cheap => cheap::watchers::load(url, connections, load, timing, probe).await,
+        Mode::Watched => drive(open_lanes(load, connections, watched).await?, load, timing, probe).await,
+        _ if load.cheap => cheap::calls::put(url, connections, load, timing, probe).await,
+        _ => drive(open_lanes(load, connections, puts).await?, load, timing, probe).await,
+    }
 }
 
 /// Puts over one connection.
@@ -62,7 +68,7 @@ impl Puts {
 
     fn put(&self) -> messages::Put {
         let key = self.numbers.fetch_add(1, Ordering::Relaxed) % self.keys;
-        messages::Put { key: format!("{key:016x}").into_bytes(), value: self.value.clone() }
+        messages::Put::numbered(key, &self.value)
     }
 }
 
@@ -70,7 +76,7 @@ impl Puts {
 impl Lane for Puts {
     async fn append(&self) -> Result<(), Failure> {
         if self.batch == 1 {
-            let _: messages::Nothing = call(&self.channel, "/etcdserverpb.KV/Put", self.put()).await?;
+            let _: messages::Nothing = call(&self.channel, PUT, self.put()).await?;
             return Ok(());
         }
         let puts = (0..self.batch).map(|_| messages::Operation { put: Some(self.put()) }).collect();
@@ -113,11 +119,10 @@ impl Lane for Watched {
 
 /// Watches all keys.
 async fn watch(channel: Channel, begun: Arc<Semaphore>, told: Arc<Semaphore>) -> Result<(), Failure> {
-    let create = messages::WatchCreate { key: vec![0], range_end: vec![0] };
-    let requests = tokio_stream::once(messages::Watch { create: Some(create) }).chain(tokio_stream::pending());
+    let requests = tokio_stream::once(messages::Watch::of_all_keys()).chain(tokio_stream::pending());
     let mut client = Grpc::new(channel);
     client.ready().await.map_err(|error| Failure::of("a watcher", error))?;
-    let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+    let path = PathAndQuery::from_static(WATCH);
     let codec: ProstCodec<messages::Watch, messages::Watched> = ProstCodec::default();
     let answers = client.streaming(tonic::Request::new(requests), path, codec).await;
     let mut answers = answers.map_err(|status| Failure::of("a watcher", status))?.into_inner();
@@ -178,6 +183,18 @@ pub(crate) mod messages {
         pub value: Vec<u8>,
     }
 
+    impl Put {
+        pub fn numbered(key: u64, value: &[u8]) -> Put {
+            Put { key: format!("{key:016x}").into_bytes(), value: value.to_vec() }
+        }
+    }
+
+    #[derive(Clone, PartialEq, prost::Message)]
+    pub struct PutDone {
+        #[prost(message, optional, tag = "1")]
+        pub header: Option<Header>,
+    }
+
     /// A `RequestOp`; of its alternatives we know the put, which on the wire is an optional field like any other.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Operation {
@@ -228,6 +245,12 @@ pub(crate) mod messages {
     pub struct Watch {
         #[prost(message, optional, tag = "1")]
         pub create: Option<WatchCreate>,
+    }
+
+    impl Watch {
+        pub fn of_all_keys() -> Watch {
+            Watch { create: Some(WatchCreate { key: vec![0], range_end: vec![0] }) }
+        }
     }
 
     #[derive(Clone, PartialEq, prost::Message)]

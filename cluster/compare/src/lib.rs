@@ -10,6 +10,7 @@
 //! | `load`, `lanes` | closed loops, windows of time, latencies |
 //! | `by_key` | conditional writes and linearizable reads, each client on its own key |
 //! | `librdkafka` | the producer and consumer that load both Balsa and Kafka |
+//! | `cheap` | clients that send prepared requests, and leave the cores to the servers |
 //! | `leaders` | the check that leaders are spread over the nodes |
 //! | `ground`, `servers` | the directory and the ports; processes and their end |
 //! | `usage` | the CPU time and disk writes of those processes |
@@ -18,6 +19,7 @@
 
 pub mod bound;
 pub mod by_key;
+pub mod cheap;
 pub mod command_line;
 pub mod failover;
 pub mod failure;

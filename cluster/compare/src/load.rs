@@ -47,6 +47,8 @@ pub struct Traffic {
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     pub mode: Mode,
+    /// True if a client from `cheap` sends it, instead of the one that users have.
+    pub cheap: bool,
     /// Appends in flight, over all connections.
     pub in_flight: usize,
     /// Records in each append.
@@ -63,7 +65,7 @@ impl Load {
 
     /// One record of 100 B, and nothing else in flight.
     pub fn single() -> Load {
-        Load { mode: Mode::Unary, in_flight: 1, batch: 1, record_bytes: 100 }
+        Load { mode: Mode::Unary, cheap: false, in_flight: 1, batch: 1, record_bytes: 100 }
     }
 
     /// The bytes of one record.
@@ -218,7 +220,7 @@ mod tests {
     use super::*;
 
     fn load(in_flight: usize) -> Load {
-        Load { mode: Mode::Unary, in_flight, batch: 1, record_bytes: 100 }
+        Load { mode: Mode::Unary, cheap: false, in_flight, batch: 1, record_bytes: 100 }
     }
 
     #[test]

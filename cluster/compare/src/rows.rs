@@ -47,7 +47,7 @@ pub const ROWS: &[Row] = &[
     Row {
         key: "kib-batch",
         title: "batches of 100 records of 1 KiB, 32 in flight",
-        load: Load { mode: Mode::Stream, in_flight: 32, batch: 100, record_bytes: 1024 },
+        load: Load { mode: Mode::Stream, cheap: false, in_flight: 32, batch: 100, record_bytes: 1024 },
         against: Against::Bound,
     },
     of_keys("keys-64", "puts of 10,000 keys in turn with 100 B, 64 in flight", Mode::Keys, 64),
@@ -55,6 +55,10 @@ pub const ROWS: &[Row] = &[
     of_keys("watch-1000", "puts that 1,000 watchers are told of, one at a time", Mode::Watched, 1),
     of_keys("swap-64", "conditional writes of 100 B by 64 clients, each to its own key", Mode::Swap, 64),
     of_keys("lookup-64", "linearizable reads of 100 B by 64 clients, each of its own key", Mode::Lookup, 64),
+    cheap(of_keys("cheap-keys-64", "keys-64 with the cheap client", Mode::Keys, 64)),
+    cheap(of_keys("cheap-keys-1000", "keys-1000 with the cheap client", Mode::Keys, 1000)),
+    cheap(of_keys("cheap-watch-1000", "watch-1000 with the cheap client", Mode::Watched, 1)),
+    cheap(of_keys("cheap-lookup-64", "lookup-64 with the cheap client", Mode::Lookup, 64)),
     of_librdkafka("rdkafka-keys", "records of 100 B with keys from librdkafka", true, None),
     of_librdkafka("rdkafka", "records of 100 B without keys from librdkafka", false, None),
     of_librdkafka("e2e-keys", "from producer to consumer, 10,000 records/s with keys", true, Some(10_000)),
@@ -72,7 +76,7 @@ const LARGE: Mode = Mode::Produced(900_000);
 
 const fn of_kafka(key: &'static str, title: &'static str, mode: Mode, record_bytes: usize) -> Row {
     // What is in flight the client decides.
-    Row { key, title, load: Load { mode, in_flight: 1, batch: 1, record_bytes }, against: Against::Kafka }
+    Row { key, title, load: Load { mode, cheap: false, in_flight: 1, batch: 1, record_bytes }, against: Against::Kafka }
 }
 
 const fn of_librdkafka(key: &'static str, title: &'static str, keyed: bool, records_per_s: Option<u32>) -> Row {
@@ -80,12 +84,26 @@ const fn of_librdkafka(key: &'static str, title: &'static str, keyed: bool, reco
     Row { against: Against::KafkaProtocol, ..of_kafka(key, title, mode, 100) }
 }
 
+const fn cheap(row: Row) -> Row {
+    Row { load: Load { cheap: true, ..row.load }, ..row }
+}
+
 const fn of_keys(key: &'static str, title: &'static str, mode: Mode, in_flight: usize) -> Row {
-    Row { key, title, load: Load { mode, in_flight, batch: 1, record_bytes: 100 }, against: Against::Etcd }
+    Row {
+        key,
+        title,
+        load: Load { mode, cheap: false, in_flight, batch: 1, record_bytes: 100 },
+        against: Against::Etcd,
+    }
 }
 
 const fn row(key: &'static str, title: &'static str, mode: Mode, in_flight: usize, batch: usize) -> Row {
-    Row { key, title, load: Load { mode, in_flight, batch, record_bytes: 100 }, against: Against::Everybody }
+    Row {
+        key,
+        title,
+        load: Load { mode, cheap: false, in_flight, batch, record_bytes: 100 },
+        against: Against::Everybody,
+    }
 }
 
 /// Keys of all rows.

@@ -23,7 +23,7 @@ async fn the_bound_acknowledges_every_kind_of_load_and_leaves_nothing() {
     let mut bound = Bound::new(&Options::by_default()).with_program(program);
     bound.start(&ground).await.expect("it starts");
     for (in_flight, batch, record_bytes) in [(1, 1, 100), (64, 1, 100), (1000, 1, 100), (32, 100, 1024)] {
-        let load = Load { mode: Mode::Stream, in_flight, batch, record_bytes };
+        let load = Load { mode: Mode::Stream, cheap: false, in_flight, batch, record_bytes };
         let measured = bound.load(&load, QUICK).await.expect("it acknowledges");
         assert!(
             measured.records_per_s > 0.0 && measured.latency.p50_ms <= measured.latency.p99_ms,
