@@ -9,8 +9,9 @@ use crate::usage::Probe;
 use async_trait::async_trait;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use tokio::sync::{mpsc, Semaphore};
 use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::StreamExt;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -119,7 +120,10 @@ impl Lane for Watched {
 
 /// Watches all keys.
 async fn watch(channel: Channel, begun: Arc<Semaphore>, told: Arc<Semaphore>) -> Result<(), Failure> {
-    let requests = tokio_stream::once(messages::Watch::of_all_keys()).chain(tokio_stream::pending());
+    // The requests must end with this task. hyper keeps a call open while they last, and the server would keep sending
+    // to its watcher during all later measurements.
+    let (_keeps_open, more) = mpsc::channel(1);
+    let requests = tokio_stream::once(messages::Watch::of_all_keys()).chain(ReceiverStream::new(more));
     let mut client = Grpc::new(channel);
     client.ready().await.map_err(|error| Failure::of("a watcher", error))?;
     let path = PathAndQuery::from_static(WATCH);
