@@ -20,7 +20,8 @@ A second Balsa can be the peer: balsa-one has one partition and no index, and ba
 Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, keys-64, keys-1000, watch-1000, swap-64,
 lookup-64, kafka-100, kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024, rdkafka-keys, rdkafka,
 e2e-keys, e2e.
-With a client that costs little CPU time: cheap-keys-64, cheap-keys-1000, cheap-watch-1000, cheap-lookup-64.
+With a client that costs little CPU time: cheap-keys-64, cheap-keys-1000, cheap-watch-1000, cheap-lookup-64,
+cheap-produce-keys, cheap-produce-small, cheap-produce-large.
 
 Examples:
   balsa-compare --balsa target/dist/balsa

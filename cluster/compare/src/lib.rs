@@ -11,6 +11,7 @@
 //! | `by_key` | conditional writes and linearizable reads, each client on its own key |
 //! | `librdkafka` | the producer and consumer that load both Balsa and Kafka |
 //! | `cheap` | clients that send prepared requests, and leave the cores to the servers |
+//! | `kafka_wire` | the basic types of Kafka's protocol |
 //! | `leaders` | the check that leaders are spread over the nodes |
 //! | `ground`, `servers` | the directory and the ports; processes and their end |
 //! | `usage` | the CPU time and disk writes of those processes |
@@ -24,6 +25,7 @@ pub mod command_line;
 pub mod failover;
 pub mod failure;
 pub mod ground;
+pub mod kafka_wire;
 pub mod keys;
 pub mod lanes;
 pub mod leaders;

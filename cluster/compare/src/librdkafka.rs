@@ -3,6 +3,7 @@
 //! The caller creates the topic. Each measurement has new clients, which first pass one record through every partition,
 //! so that connecting is not measured. A record that the cluster rejects fails the measurement.
 
+use crate::cheap::producer::{self, Target};
 use crate::command_line::Options;
 use crate::failure::Failure;
 use crate::load::{Acks, Load, Measured, Timing, Traffic, Window};
@@ -64,7 +65,7 @@ impl Clients {
         Clients { partitions: options.partitions, properties: options.producer_property.clone() }
     }
 
-    /// Loads `TOPIC` and measures.
+    /// Loads `TOPIC` and measures. A cheap load uses the cheap producer instead of librdkafka.
     ///
     /// # Errors
     /// `Failed` if a property is invalid, or a record is rejected or does not arrive.
@@ -76,6 +77,10 @@ impl Clients {
         timing: Timing,
         probe: Probe,
     ) -> Result<Measured, Failure> {
+        if load.cheap {
+            let target = Target { servers: servers.to_string(), topic: TOPIC, partitions: self.partitions as usize };
+            return producer::load(target, traffic.keyed, load, timing, probe).await;
+        }
         LazyLock::force(&EPOCH);
         let mut producer = config(servers);
         // Without a limit, the producer queues tiny requests at a slow server instead of forming larger batches.

@@ -30,7 +30,7 @@ pub enum Mode {
     Produced(usize),
     /// Nothing is appended: Kafka's own consumer reads what is there.
     Consumed,
-    /// librdkafka's producer, which forms the batches itself.
+    /// librdkafka's producer, which forms the batches itself, or the cheap producer in its place.
     Librdkafka(Traffic),
 }
 
@@ -49,7 +49,7 @@ pub struct Load {
     pub mode: Mode,
     /// True if a client from `cheap` sends it, instead of the one that users have.
     pub cheap: bool,
-    /// Appends in flight, over all connections.
+    /// Appends in flight, over all connections; for the cheap producer, at each broker.
     pub in_flight: usize,
     /// Records in each append.
     pub batch: usize,

@@ -63,6 +63,9 @@ pub const ROWS: &[Row] = &[
     of_librdkafka("rdkafka", "records of 100 B without keys from librdkafka", false, None),
     of_librdkafka("e2e-keys", "from producer to consumer, 10,000 records/s with keys", true, Some(10_000)),
     of_librdkafka("e2e", "from producer to consumer, 10,000 records/s without keys", false, Some(10_000)),
+    of_cheap_producer("cheap-produce-keys", "prepared batches of 900 records of 100 B with keys", true, 900),
+    of_cheap_producer("cheap-produce-small", "prepared batches of 10 records of 100 B with keys", true, 10),
+    of_cheap_producer("cheap-produce-large", "prepared batches of 8,000 records of 100 B without keys", false, 8000),
     of_kafka("kafka-100", "records of 100 B from Kafka's own producer, in its batches of 16 KiB", USUAL, 100),
     of_kafka("kafka-1024", "records of 1 KiB from Kafka's own producer, in its batches of 16 KiB", USUAL, 1024),
     of_kafka("kafka-100-large", "records of 100 B from Kafka's own producer, in batches of 900 kB", LARGE, 100),
@@ -82,6 +85,11 @@ const fn of_kafka(key: &'static str, title: &'static str, mode: Mode, record_byt
 const fn of_librdkafka(key: &'static str, title: &'static str, keyed: bool, records_per_s: Option<u32>) -> Row {
     let mode = Mode::Librdkafka(Traffic { keyed, records_per_s });
     Row { against: Against::KafkaProtocol, ..of_kafka(key, title, mode, 100) }
+}
+
+const fn of_cheap_producer(key: &'static str, title: &'static str, keyed: bool, batch: usize) -> Row {
+    let row = cheap(of_librdkafka(key, title, keyed, None));
+    Row { load: Load { in_flight: 5, batch, ..row.load }, ..row }
 }
 
 const fn cheap(row: Row) -> Row {
