@@ -4,7 +4,7 @@
 
 use crate::cheap::calls::{self, Prepared};
 use crate::failure::Failure;
-use crate::keys::{call, channel_to, messages as etcd, Numbers};
+use crate::keys::{call, channel_to, messages as etcd, Numbers, TXN};
 use crate::lanes::{drive, Lane};
 use crate::load::{Load, Measured, Mode, Timing};
 use crate::usage::Probe;
@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
+pub(crate) const APPEND_TO_KEY: &str = "/balsa.v1.Records/AppendToKey";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const READ_KEY: &str = "/balsa.v1.Records/ReadKey";
 
@@ -93,7 +94,7 @@ impl Client {
             etcd::Compare { target: etcd::MOD_REVISION, key: key.clone(), mod_revision: Some(last.etcd_revision) };
         let put = etcd::Operation { put: Some(etcd::Put { key, value: self.value.clone() }) };
         let request = etcd::Txn { compare: vec![compare], success: vec![put] };
-        let done: etcd::TxnDone = call(&self.channel, "/etcdserverpb.KV/Txn", request).await?;
+        let done: etcd::TxnDone = call(&self.channel, TXN, request).await?;
         let header = done.header.filter(|_| done.succeeded);
         last.etcd_revision = header.ok_or_else(|| Failure::of(&self.key, "the key has changed"))?.revision;
         Ok(())
@@ -110,7 +111,7 @@ impl Client {
             session: self.key.clone(),
             sequence: last.balsa_sequence,
         };
-        let done: balsa::Appended = call(&self.channel, "/balsa.v1.Records/AppendToKey", request).await?;
+        let done: balsa::Appended = call(&self.channel, APPEND_TO_KEY, request).await?;
         last.balsa_version = done.version;
         Ok(())
     }
@@ -158,7 +159,7 @@ impl Found {
 }
 
 /// The fields of `balsa.proto` that we need.
-mod balsa {
+pub(crate) mod balsa {
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Record {
         #[prost(bytes = "vec", tag = "2")]

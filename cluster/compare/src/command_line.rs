@@ -16,6 +16,7 @@ For each peer its cluster and Balsa's are started, and loaded in turns, round by
 removed. The table goes to standard output, progress to standard error. A peer that is not installed is named and skipped.
 
 Peers: bound, etcd, kafka, kafka-default. The last one acknowledges before it syncs.
+instant and instant-etcd respond at once and store nothing, which shows a row's ceiling with Balsa's calls and with etcd's.
 A second Balsa can be the peer: balsa-one has one partition and no index, and balsa-other runs the binary given by --other-balsa.
 Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, keys-64, keys-1000, watch-1000, swap-64,
 lookup-64, kafka-100, kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024, rdkafka-keys, rdkafka,
@@ -135,6 +136,16 @@ pub enum Hidden {
         /// The other two, if this is the first
         #[arg(long, num_args = 2)]
         followers: Vec<SocketAddr>,
+    },
+    /// The server of the peers instant and instant-etcd
+    #[command(hide = true)]
+    InstantServer {
+        #[arg(long)]
+        grpc: SocketAddr,
+        #[arg(long, required = true, value_delimiter = ',')]
+        brokers: Vec<SocketAddr>,
+        #[arg(long)]
+        partitions: u32,
     },
 }
 

@@ -27,6 +27,7 @@ pub(crate) const KEYS: u64 = 10_000;
 pub(crate) const WATCHERS: u32 = 1_000;
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// Puts a load to the node that listens there, and measures.
@@ -82,7 +83,7 @@ impl Lane for Puts {
         }
         let puts = (0..self.batch).map(|_| messages::Operation { put: Some(self.put()) }).collect();
         let request = messages::Txn { compare: Vec::new(), success: puts };
-        let done: messages::TxnDone = call(&self.channel, "/etcdserverpb.KV/Txn", request).await?;
+        let done: messages::TxnDone = call(&self.channel, TXN, request).await?;
         done.succeeded.then_some(()).ok_or_else(|| Failure::Failed("etcd did not carry out a transaction".to_string()))
     }
 }

@@ -7,6 +7,7 @@
 //! | `run` | the order of things: who is started when, whose turn it is; the only module that decides it |
 //! | `peers` | one file for each peer: how its cluster is started and loaded |
 //! | `bound` | three processes that write, sync and acknowledge, and nothing else |
+//! | `instant` | a server that responds at once and stores nothing |
 //! | `load`, `lanes` | closed loops, windows of time, latencies |
 //! | `by_key` | conditional writes and linearizable reads, each client on its own key |
 //! | `librdkafka` | the producer and consumer that load both Balsa and Kafka |
@@ -25,6 +26,7 @@ pub mod command_line;
 pub mod failover;
 pub mod failure;
 pub mod ground;
+pub mod instant;
 pub mod kafka_wire;
 pub mod keys;
 pub mod lanes;

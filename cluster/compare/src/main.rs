@@ -6,10 +6,11 @@ use balsa_compare::command_line::{CommandLine, Format, Hidden, Options};
 use balsa_compare::failure::Failure;
 use balsa_compare::outcome::Outcome;
 use balsa_compare::run::run;
-use balsa_compare::table;
+use balsa_compare::{instant, table};
 use clap::Parser;
 use std::io::{self, Write};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::process::ExitCode;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{signal, SignalKind};
@@ -23,7 +24,7 @@ const INTERRUPTED: u8 = 130;
 fn main() -> ExitCode {
     let line = CommandLine::parse();
     let ended = match line.hidden {
-        Some(hidden) => bound_node(hidden).map(|()| ExitCode::SUCCESS),
+        Some(hidden) => serve(hidden).map(|()| ExitCode::SUCCESS),
         None => compare(&line.options),
     };
     ended.unwrap_or_else(|failure| {
@@ -32,9 +33,15 @@ fn main() -> ExitCode {
     })
 }
 
-fn bound_node(hidden: Hidden) -> Result<(), Failure> {
-    let Hidden::BoundNode { listen, file, partitions, followers } = hidden;
-    let disk = Store::create(&file, partitions).map_err(Failure::io(format!("write {}", file.display())))?;
+fn serve(hidden: Hidden) -> Result<(), Failure> {
+    match hidden {
+        Hidden::BoundNode { listen, file, partitions, followers } => bound_node(listen, &file, partitions, followers),
+        Hidden::InstantServer { grpc, brokers, partitions } => instant::serve(grpc, brokers, partitions),
+    }
+}
+
+fn bound_node(listen: SocketAddr, file: &Path, partitions: usize, followers: Vec<SocketAddr>) -> Result<(), Failure> {
+    let disk = Store::create(file, partitions).map_err(Failure::io(format!("write {}", file.display())))?;
     let listener = TcpListener::bind(listen).map_err(Failure::io(format!("listen on {listen}")))?;
     let ended = match <[_; 2]>::try_from(followers) {
         Ok(followers) => node::lead(listener, followers, disk),

@@ -27,6 +27,16 @@ pub enum Against {
 impl Row {
     pub fn is_for(&self, peer: &str) -> bool {
         match self.against {
+            _ if peer == "instant" => match self.load.mode {
+                Mode::Keys | Mode::Watched | Mode::Swap | Mode::Lookup => true,
+                // At a fixed rate, a consumer reads the records.
+                Mode::Librdkafka(traffic) => traffic.records_per_s.is_none(),
+                Mode::Unary | Mode::Stream | Mode::Produced(_) | Mode::Consumed => false,
+            },
+            // The rows in which etcd gets other calls than Balsa.
+            against if peer == "instant-etcd" => {
+                against == Against::Everybody || matches!(self.load.mode, Mode::Swap | Mode::Lookup)
+            }
             Against::Everybody => !peer.starts_with("kafka"),
             Against::Bound => matches!(peer, "bound" | "balsa-one" | "balsa-other"),
             Against::Etcd => matches!(peer, "etcd" | "balsa-other"),

@@ -80,7 +80,7 @@ async fn with_peer(
     if rows.is_empty() {
         return Ok(());
     }
-    eprintln!("{}: starting three nodes, and three of Balsa", who.label());
+    eprintln!("{}: starting it, and three nodes of Balsa", who.label());
     peer.start(ground).await?;
     balsa.start(ground).await?;
     for (at, row) in rows.into_iter().enumerate() {

@@ -3,10 +3,12 @@
 mod balsa;
 mod bound;
 mod etcd;
+mod instant;
 mod kafka;
 
 pub use balsa::Balsa;
 pub use bound::Bound;
+pub use instant::{Calls, Instant};
 
 use crate::command_line::Options;
 use crate::failure::Failure;
@@ -16,7 +18,7 @@ use crate::servers::Servers;
 use async_trait::async_trait;
 use std::future::Future;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{self, Duration};
 
 /// Nodes of every cluster.
 pub const NODES: usize = 3;
@@ -93,6 +95,8 @@ pub fn all(options: &Options) -> Vec<Box<dyn Peer>> {
         Box::new(Balsa::with_one_partition(options)),
         Box::new(Balsa::other(options)),
         Box::new(Bound::new(options)),
+        Box::new(Instant::new(options, Calls::Balsa)),
+        Box::new(Instant::new(options, Calls::Etcd)),
         Box::new(etcd::Etcd::new(options)),
         Box::new(kafka::Kafka::new(options, kafka::Syncing::Always)),
         Box::new(kafka::Kafka::new(options, kafka::Syncing::Default)),
@@ -100,7 +104,8 @@ pub fn all(options: &Options) -> Vec<Box<dyn Peer>> {
 }
 
 /// Keys of all peers.
-pub const KEYS: &[&str] = &["balsa-one", "balsa-other", "bound", "etcd", "kafka", "kafka-default"];
+pub const KEYS: &[&str] =
+    &["balsa-one", "balsa-other", "bound", "instant", "instant-etcd", "etcd", "kafka", "kafka-default"];
 
 /// Tries until it succeeds, watching that no server dies meanwhile.
 ///
@@ -114,16 +119,16 @@ pub(crate) async fn until_ready<T, F>(
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    let deadline = Instant::now() + timeout;
+    let deadline = time::Instant::now() + timeout;
     loop {
         servers.check()?;
-        let left = deadline.saturating_duration_since(Instant::now());
+        let left = deadline.saturating_duration_since(time::Instant::now());
         let last = match tokio::time::timeout(left, attempt()).await {
             Ok(Ok(ready)) => return Ok(ready),
             Ok(Err(failure)) => failure.told(),
             Err(_) => "no answer".to_string(),
         };
-        if Instant::now() + LOOK_EVERY > deadline {
+        if time::Instant::now() + LOOK_EVERY > deadline {
             return Err(servers.blame(Failure::Failed(format!("not ready within {timeout:?}: {last}"))));
         }
         tokio::time::sleep(LOOK_EVERY).await;
