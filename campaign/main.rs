@@ -57,7 +57,7 @@ enum Run {
     Test(&'static str, &'static str),
     /// The tests of real processes, with four event loops on each node.
     FourLoops,
-    /// The program in `cluster/bench-degraded/soak`.
+    /// The program in `tests/degraded/soak`.
     Soak,
     /// The crate in `campaign/mutants`.
     Mutants,
@@ -183,7 +183,7 @@ fn main() -> ExitCode {
         let time = Duration::from_secs(options.minutes * 60 * part.share / shares.max(1));
         let (arguments, environment) = part.command(time, from, &options);
         let variables: String = environment.iter().map(|(name, value)| format!("{name}={value} ")).collect();
-        let script = matches!(part.run, Run::Soak).then_some("cluster/bench-degraded/soak/run");
+        let script = matches!(part.run, Run::Soak).then_some("tests/degraded/soak/run");
         let alone = format!("{variables}{} {}", script.unwrap_or("cargo"), arguments.join(" "));
         let limit = if part.share > 0 { format!(", {}", minutes(time)) } else { String::new() };
         println!("\n[{}/{}] {}: {}{limit}\n$ {alone}", number + 1, parts.len(), part.name, part.what);

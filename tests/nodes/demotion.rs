@@ -1,4 +1,4 @@
-//! `balsa node demote` and `balsa node can-stop` on real nodes. `cluster/bench-degraded` applies the faults.
+//! `balsa node demote` and `balsa node can-stop` on real nodes. `tests/degraded` applies the faults.
 
 use crate::support::metrics::scrape;
 use crate::support::*;

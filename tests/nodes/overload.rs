@@ -1,4 +1,4 @@
-//! Clients that take all of a resource, on real nodes. `cluster/bench-overload` measures the rates.
+//! Clients that take all of a resource, on real nodes. `tests/overload` measures the rates.
 
 use crate::support::http::{get, post};
 use crate::support::metrics::scrape;

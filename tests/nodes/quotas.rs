@@ -1,4 +1,4 @@
-//! Client quotas on a real node. Rates have only upper bounds here; `cluster/bench-quotas` checks that clients reach them.
+//! Client quotas on a real node. Rates have only upper bounds here; `tests/quotas/run` checks that clients reach them.
 
 use crate::recovery::done;
 use crate::support::{expect, http, wait_for, Cluster};

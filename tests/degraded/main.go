@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 )
 
-const usage = `usage: go run -C cluster/bench-degraded . [OPTIONS] PROGRAM
+const usage = `usage: go run -C tests/degraded . [OPTIONS] PROGRAM
 
 PROGRAM is the absolute path of balsa, or of etcd for comparison. Needs Linux, root, iproute2, nftables and strace. Each
 fault gets its own cluster in a private network, and takes under a minute. It hits the node that leads the keys.

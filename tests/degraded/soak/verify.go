@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 )
 
 const mirrorOptions = "--from-config source.properties --topics events|results|jobs|table --accept acls"

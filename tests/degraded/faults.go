@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 )
 
 const remedy = 15 * time.Second

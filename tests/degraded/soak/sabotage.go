@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 

@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 	etcd "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"

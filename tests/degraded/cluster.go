@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 	etcd "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 )

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )

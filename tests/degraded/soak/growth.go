@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 )
 
 // A sample has the survivor's memory in MiB and its descriptors, and the MiB of the replicas on all nodes.

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 )
 
-const usage = `usage: go run -C cluster/bench-degraded ./soak [OPTIONS] BALSA RELEASE RCLONE
+const usage = `usage: go run -C tests/degraded ./soak [OPTIONS] BALSA RELEASE RCLONE
 
 These are the absolute paths of an optimised balsa, of the release to upgrade from, and of rclone. Needs Linux, root,
 iproute2, nftables and strace, and an otherwise idle machine. The seed repeats the faults and the operator's actions, but

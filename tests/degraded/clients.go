@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 	etcd "go.etcd.io/etcd/client/v3"
 )

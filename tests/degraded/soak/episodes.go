@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 

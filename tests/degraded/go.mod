@@ -1,4 +1,4 @@
-module bench-degraded
+module degraded
 
 go 1.26.0
 

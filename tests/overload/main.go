@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-const usage = `usage: go run -C cluster/bench-overload . [OPTIONS] BALSA
+const usage = `usage: go run -C tests/overload . [OPTIONS] BALSA
 
 BALSA is the absolute path of a release build. Needs Linux, 6 GB of memory and 15 GB in TMPDIR, and takes ten minutes.
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 )
 
 // An operator's commands during a fault. These clusters have no load.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"bench-degraded/lab"
+	"degraded/lab"
 )
 
 const (

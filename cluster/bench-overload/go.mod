@@ -1,3 +1,0 @@
-module bench-overload
-
-go 1.24
