@@ -25,12 +25,12 @@ pub enum Store {
     Topic(String),
 }
 
-/// Loads the node that listens there, and measures.
+/// Loads the nodes that listen there, which get the connections in turn, and measures.
 ///
 /// # Errors
 /// That of the first call that fails.
 pub async fn load(
-    url: &str,
+    urls: &[String],
     store: Store,
     connections: usize,
     numbers: &Numbers,
@@ -38,7 +38,8 @@ pub async fn load(
     timing: Timing,
     probe: Probe,
 ) -> Result<Measured, Failure> {
-    let channels = (0..connections).map(|_| channel_to(url)).collect::<Result<Vec<_>, _>>()?;
+    let urls = Vec::from_iter(urls.iter().cycle().take(connections).cloned());
+    let channels = urls.iter().map(|url| channel_to(url)).collect::<Result<Vec<_>, _>>()?;
     let mut lanes = Vec::new();
     for channel in channels.iter().cycle().take(load.in_flight) {
         let client = Client {
@@ -53,8 +54,9 @@ pub async fn load(
         lanes.push((client, 1));
     }
     if load.cheap {
-        let lookups = lanes.iter().map(|(client, _)| client.prepare_lookup(url)).collect::<Result<_, _>>()?;
-        return calls::look_up(url, lookups, connections, load, timing, probe).await;
+        let lookups = lanes.iter().zip(urls.iter().cycle()).map(|((client, _), url)| client.prepare_lookup(url));
+        let lookups = lookups.collect::<Result<_, _>>()?;
+        return calls::look_up(urls, lookups, load, timing, probe).await;
     }
     drive(lanes, load, timing, probe).await
 }

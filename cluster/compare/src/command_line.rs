@@ -76,6 +76,9 @@ pub struct Options {
     /// Give Balsa's topics a key index; those of swap-64 and lookup-64 always have one
     #[arg(long)]
     pub index: bool,
+    /// Connect the clients of the swap and lookup rows to all nodes in turn, not only to the leader
+    #[arg(long)]
+    pub all_nodes: bool,
     /// Measure from kill -9 of the leader to the next acknowledged append, and nothing else
     #[arg(long)]
     pub failover: bool,

@@ -36,22 +36,23 @@ pub async fn put(
     .await
 }
 
-/// Repeats each of the lookups in its own closed loop, and measures.
+/// Repeats each of the lookups in its own closed loop, with one connection for each URL, and measures.
 ///
 /// # Errors
 /// That of the first call that fails or does not find its key.
 pub async fn look_up(
-    url: &str,
+    urls: Vec<String>,
     lookups: Vec<Prepared>,
-    connections: usize,
     load: &Load,
     timing: Timing,
     probe: Probe,
 ) -> Result<Measured, Failure> {
-    let url = url.to_string();
     let load = *load;
     on_one_thread(async move {
-        let connections = Connection::open_many(&url, connections).await?;
+        let mut connections = Vec::new();
+        for url in &urls {
+            connections.push(Connection::open(url).await?);
+        }
         let readers = connections.into_iter().cycle().zip(lookups);
         let lanes = readers.map(|(connection, lookup)| (Reader { connection, lookup }, 1)).collect();
         drive(lanes, &load, timing, probe).await

@@ -42,6 +42,7 @@ pub struct Balsa {
     given: Option<PathBuf>,
     program: PathBuf,
     connections: usize,
+    all_nodes: bool,
     partitions: u32,
     index: bool,
     clients: Vec<String>,
@@ -62,6 +63,7 @@ impl Balsa {
             given: options.programs.balsa.clone(),
             program: PathBuf::new(),
             connections: options.connections as usize,
+            all_nodes: options.all_nodes,
             partitions: options.partitions,
             index: options.index,
             clients: Vec::new(),
@@ -94,13 +96,14 @@ impl Balsa {
         create
     }
 
-    /// All connections go to the leader of the first partition.
+    /// Without `--all-nodes`, the connections go to the leader of the first partition.
     async fn load_by_key(&mut self, topic: &str, load: &Load, timing: Timing) -> Result<Measured, Failure> {
         let leaders = leaders(&self.program, &self.clients.join(","), topic).await?;
         let leader = leaders.first().ok_or_else(|| Failure::Failed(format!("{topic} has no leader")))?;
-        let url = format!("http://{}", self.clients[*leader as usize - 1]);
+        let nodes = (1..).zip(&self.clients).filter(|(node, _)| self.all_nodes || node == leader);
+        let urls = Vec::from_iter(nodes.map(|(_, address)| format!("http://{address}")));
         let store = Store::Topic(topic.to_string());
-        by_key::load(&url, store, self.connections, &self.keys, load, timing, self.servers.probe()).await
+        by_key::load(&urls, store, self.connections, &self.keys, load, timing, self.servers.probe()).await
     }
 
     async fn load_with_bench(&self, topic: &str, load: &Load, timing: Timing) -> Result<Measured, Failure> {

@@ -28,6 +28,7 @@ pub struct Etcd {
     given: Option<PathBuf>,
     program: PathBuf,
     connections: usize,
+    all_nodes: bool,
     clients: Vec<String>,
     keys: Numbers,
     /// For single attempts, by node.
@@ -41,6 +42,7 @@ impl Etcd {
             given: options.programs.etcd.clone(),
             program: PathBuf::new(),
             connections: options.connections as usize,
+            all_nodes: options.all_nodes,
             clients: Vec::new(),
             keys: Numbers::default(),
             channels: Vec::new(),
@@ -93,7 +95,8 @@ impl Peer for Etcd {
         let probe = self.servers.probe();
         match load.mode {
             Mode::Swap | Mode::Lookup => {
-                by_key::load(url, Store::Etcd, self.connections, &self.keys, load, timing, probe).await
+                let urls = if self.all_nodes { &self.clients[..] } else { std::slice::from_ref(url) };
+                by_key::load(urls, Store::Etcd, self.connections, &self.keys, load, timing, probe).await
             }
             _ => keys::load(url, self.connections, &self.keys, load, timing, probe).await,
         }

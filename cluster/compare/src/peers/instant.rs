@@ -111,7 +111,8 @@ impl Peer for Instant {
                     Calls::Balsa => Store::Topic("instant".to_string()),
                     Calls::Etcd => Store::Etcd,
                 };
-                by_key::load(&self.url, store, self.connections, &self.keys, load, timing, probe).await
+                by_key::load(std::slice::from_ref(&self.url), store, self.connections, &self.keys, load, timing, probe)
+                    .await
             }
             Mode::Librdkafka(traffic) => self.librdkafka.load(&self.brokers, load, traffic, timing, probe).await,
             Mode::Produced(_) | Mode::Consumed => Err(Failure::of(self.key(), "Kafka's Java tools are not served")),
