@@ -35,8 +35,6 @@ pub(super) struct Reads {
     counter: u64,
     /// Came since reads were last asked for.
     queue: Vec<(Token, u64)>,
-    /// The queue waits for the response to this request, which is a key of `asked`.
-    delayed_by: Option<u64>,
     /// By the counter of their first context.
     asked: BTreeMap<u64, Asked>,
     /// Which `asked` a context belongs to.
@@ -49,7 +47,7 @@ pub(super) struct Reads {
 impl Reads {
     pub(super) fn new(replica: ReplicaId, boot: u64) -> Reads {
         let (queue, asked, contexts, confirmed) = Default::default();
-        Reads { replica, boot, counter: 0, queue, delayed_by: None, asked, contexts, confirmed, count: 0 }
+        Reads { replica, boot, counter: 0, queue, asked, contexts, confirmed, count: 0 }
     }
 
     /// Reads queued, asked for, or waiting for an index to be applied.
@@ -62,25 +60,11 @@ impl Reads {
         self.count += 1;
     }
 
-    /// Whether queued reads are [delayed](super::delayed) by an earlier request.
-    pub(super) fn is_delaying(&self) -> bool {
-        !self.queue.is_empty() && self.delayed_by.is_some_and(|first| self.asked.contains_key(&first))
-    }
-
-    /// Lets the queued reads have their own request.
-    pub(super) fn stop_waiting(&mut self) {
-        self.delayed_by = None;
-    }
-
     /// The context under which all queued reads are to be asked for now, if there are any.
     pub(super) fn ask_queued(&mut self, tick: u64) -> Option<Vec<u8>> {
-        if self.is_delaying() {
-            return None;
-        }
         let since_tick = self.queue.iter().map(|(_, since)| *since).min()?;
         let tokens = self.queue.drain(..).map(|(token, _)| token).collect();
         let (counter, context) = self.next_context();
-        self.delayed_by = Some(counter);
         self.contexts.insert(counter, counter);
         self.asked.insert(counter, Asked { tokens, contexts: vec![counter], since_tick, asked_tick: tick });
         Some(context)

@@ -139,21 +139,3 @@ fn a_read_that_came_during_a_campaign_is_asked_for_as_soon_as_a_leader_is_known(
     lone.step(heartbeat(BASE));
     assert_eq!(lone.sent_to(2, MsgReadIndex).len(), 1);
 }
-
-#[test]
-fn reads_behind_an_unanswered_request_share_the_next_which_follows_its_response_or_a_moment() {
-    let mut lone = Lone::follower();
-    let requests = |lone: &Lone| lone.sent_to(2, MsgReadIndex).len();
-    (1..=3).for_each(|token| lone.read(token));
-    assert_eq!(requests(&lone), 1);
-    let first = asked(&lone);
-    confirm(&mut lone, first, BASE);
-    assert_eq!((requests(&lone), lone.answered(1).is_some(), lone.answered(2)), (2, true, None));
-    let second = asked(&lone);
-    lone.read(4);
-    assert_eq!(requests(&lone), 2);
-    lone.replica.reads.stop_waiting();
-    lone.read(5);
-    confirm(&mut lone, second, BASE);
-    assert_eq!((requests(&lone), [2, 3, 4].map(|token| lone.answered(token).is_some())), (3, [true, true, false]));
-}
