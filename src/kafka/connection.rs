@@ -3,6 +3,9 @@
 //! A produced batch is submitted as soon as its request is read, and only the response waits for its turn. Appends on
 //! one connection can therefore share group commits. All other requests execute in turn.
 //!
+//! Both directions have a small buffer, because librdkafka sends a separate request for each partition. Responses that are
+//! ready together share one write; none waits for a later one.
+//!
 //! A request is read once memory is reserved for it; very large ones are streamed (`parts`). A malformed request closes
 //! only its own connection. `patience` limits how long a Produce waits.
 
@@ -30,16 +33,20 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::Future;
 use std::io::{self, IoSlice};
+use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::sync::mpsc;
 use tokio::time::{timeout, Instant};
 
 /// Requests whose answers are under way or wait for their turn.
 const UNDER_WAY_MAX: usize = 64;
+/// Room for several small requests or responses. No budget counts it, so it must be small beside a socket's own buffers.
+const BUFFER_BYTES: usize = 2 << 10;
 /// A connection that says nothing for so long is closed, as Kafka does.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long a request, or a part of a very long one, may take to arrive.
@@ -191,7 +198,8 @@ impl Kafka {
             caller.charged.get_or_init(|| handlers.service.clone());
         }
         let (incoming, outgoing) = tokio::io::split(stream);
-        let mut outgoing = caller.account.watch(outgoing, Awaited::Pipeline);
+        let incoming = BufReader::with_capacity(BUFFER_BYTES, incoming);
+        let mut outgoing = BufWriter::with_capacity(BUFFER_BYTES, caller.account.watch(outgoing, Awaited::Pipeline));
         let handlers = &handlers;
         let mut inbox = Inbox::new(AsyncReadExt::chain(&begun[..], incoming), handlers.service.clone());
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
@@ -208,8 +216,12 @@ impl Kafka {
             io::Result::Ok(())
         };
         let writing = async {
-            while let Some(answer) = answers_end.recv().await {
-                let answer = match answer.await {
+            while let Some(answer) = flush_while_waiting(&mut outgoing, answers_end.recv()).await? {
+                let answer = flush_while_waiting(&mut outgoing, answer).await?;
+                if answer.is_err() {
+                    outgoing.flush().await?;
+                }
+                let answer = match answer {
                     Err(End::Overtaken | End::Isolated | End::ResponseLost) => break,
                     answer => answer.map_err(to_io)?,
                 };
@@ -219,7 +231,7 @@ impl Kafka {
                         rooms.push(handlers.service.budgets().key_responses.charge(&caller.account, bytes));
                     }
                     caller.responding(&handlers.service);
-                    write_parts(&mut outgoing, parts).await?;
+                    write_unflushed(&mut outgoing, parts).await?;
                     drop(rooms);
                 }
             }
@@ -235,6 +247,20 @@ impl Kafka {
             () = handlers.service.stopped() => Ok(()),
         }
     }
+}
+
+/// Awaits `next`, and sends the buffered responses unless it is ready at once.
+pub(super) async fn flush_while_waiting<S: AsyncWrite + Unpin, T>(
+    outgoing: &mut S,
+    next: impl Future<Output = T>,
+) -> io::Result<T> {
+    let mut next = pin!(next);
+    tokio::select! {
+        biased;
+        ready = &mut next => return Ok(ready),
+        flushed = outgoing.flush() => flushed?,
+    }
+    Ok(next.await)
 }
 
 pub(super) fn to_io(end: impl Into<End>) -> io::Error {
@@ -266,6 +292,11 @@ pub(super) async fn read_whole<S: AsyncRead + Unpin>(incoming: &mut S, len: usiz
 
 /// Writes an answer behind its length. Its batches are not copied for that.
 pub async fn write_parts<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Bytes>) -> io::Result<()> {
+    write_unflushed(outgoing, parts).await?;
+    outgoing.flush().await
+}
+
+async fn write_unflushed<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Bytes>) -> io::Result<()> {
     let len = (parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes();
     let mut slices = vec![IoSlice::new(&len)];
     slices.extend(parts.iter().filter(|part| !part.is_empty()).map(|part| IoSlice::new(part)));
@@ -276,7 +307,7 @@ pub async fn write_parts<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Byt
             written => IoSlice::advance_slices(&mut left, written),
         }
     }
-    outgoing.flush().await
+    Ok(())
 }
 
 impl Header {

@@ -2,11 +2,12 @@
 
 use super::client::*;
 use crate::codec::{Field, Reader, Writer};
-use crate::connection::{next_len, write_parts};
+use crate::connection::{flush_while_waiting, next_len, write_parts};
 use crate::{Kafka, KafkaOptions};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use balsa_server::arrival::{Arrival, Port, Proof};
 use bytes::Bytes;
+use futures::FutureExt;
 use std::io::{self, ErrorKind};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -325,4 +326,28 @@ async fn a_very_long_request_may_have_the_longest_text_and_is_told_why_each_batc
     );
     let why = refused.partitions[0].error_message.as_deref().unwrap();
     assert!(why.starts_with("batch is 16777217 bytes") && why.contains("16777216"), "{why}");
+}
+
+#[tokio::test]
+async fn responses_stay_buffered_only_while_the_next_one_is_ready() {
+    let mut buffered = tokio::io::BufWriter::new(Vec::<u8>::new());
+    buffered.write_all(b"ab").await.unwrap();
+    flush_while_waiting(&mut buffered, std::future::ready(())).await.unwrap();
+    assert!(buffered.get_ref().is_empty());
+    assert!(flush_while_waiting(&mut buffered, std::future::pending::<()>()).now_or_never().is_none());
+    assert_eq!(buffered.get_ref()[..], *b"ab");
+}
+
+#[tokio::test]
+async fn a_response_is_sent_although_the_next_request_waits_or_closes_the_connection() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 2, 1);
+    let [mut waiting, mut closed] = [(); 2].map(|()| Client::of(&node));
+    waiting.send(produce([("t", 1, small(1))])).await;
+    waiting.send(fetch(&[("t", 0, 0)])).await;
+    assert_eq!(produced(&at_once(waiting.receive::<ProduceRequest>()).await), [("t", 1, NONE, 0)]);
+    closed.send(produce([("t", 1, small(1))])).await;
+    closed.send_bytes(&b"\0\x01\0\x04\0\0\0\0\xff\xff\0"[..]).await;
+    assert_eq!(produced(&at_once(closed.receive::<ProduceRequest>()).await), [("t", 1, NONE, 1)]);
+    assert!(closed.end().await.contains("cannot parse Fetch"));
 }

@@ -38,6 +38,8 @@ struct QueueState {
     jobs: VecDeque<Job>,
     /// When each running job began, oldest first.
     running: Vec<Instant>,
+    /// The writes that wait on `pushed`. A notification costs a system call even if there is none.
+    pausing: usize,
     closed: bool,
 }
 
@@ -90,9 +92,14 @@ impl Queue {
     }
 
     fn push(&self, job: Job) {
-        self.lock().jobs.push_back(job);
+        let mut state = self.lock();
+        state.jobs.push_back(job);
+        let is_any_pausing = state.pausing > 0;
+        drop(state);
         self.changed.notify_one();
-        self.pushed.notify_all();
+        if is_any_pausing {
+            self.pushed.notify_all();
+        }
     }
 
     /// Waits until then, unless a job waits for a thread meanwhile. Says whether it came to that.
@@ -102,7 +109,9 @@ impl Queue {
             let Some(left) = due.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else {
                 return true;
             };
+            state.pausing += 1;
             state = self.pushed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            state.pausing -= 1;
         }
         false
     }
