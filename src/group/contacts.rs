@@ -33,6 +33,8 @@ pub(super) struct Contact {
     pub(super) lag_ms: u64,
     /// It gets a heartbeat with the next tick, whatever it was told lately.
     pub(super) waits: bool,
+    /// The last commit or read of this tick was confirmed without it.
+    pub(super) is_spare: bool,
     /// How large appends were lately, in bytes: the largest, of which each smaller one since took a part away.
     pub(super) append_bytes: u64,
     /// So many appends may be in flight to it; 0 if that was not decided yet.
@@ -143,6 +145,10 @@ impl Contacts {
     /// All of them, to note something.
     pub(super) fn iter_mut(&mut self) -> std::slice::IterMut<'_, Contact> {
         self.0.iter_mut()
+    }
+
+    pub(super) fn spares(&self) -> impl Iterator<Item = u64> + '_ {
+        self.0.iter().filter(|contact| contact.is_spare).map(|contact| contact.id)
     }
 
     /// How many others there are.

@@ -6,8 +6,7 @@
 //! are not delayed. It skips this when many groups are affected at once; their next appends or heartbeats carry the index
 //! within three ticks.
 //!
-//! **ReadIndex requests.** While one is unanswered, further reads collect, and then share the next. Between distant nodes
-//! that would double a read's latency, so they wait only for a moment.
+//! **Messages to spare followers**, which a majority does not need; see `host/spares.rs`.
 
 use balsa_common::ids::{GroupId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,25 +22,25 @@ const NOTICES_MAX: usize = 16;
 pub(crate) struct Delayed {
     /// With the commit index that the followers knew when the moment began.
     pub commit_notices: BTreeMap<GroupId, LogIndex>,
-    pub reads: BTreeSet<GroupId>,
+    pub spares: BTreeSet<GroupId>,
 }
 
 impl Delayed {
     /// Returns true if a moment begins. [`Delayed::take`] must be called when it is over.
     #[must_use]
-    pub fn note(&mut self, group: GroupId, commits_told: Option<LogIndex>, has_reads: bool) -> bool {
+    pub fn note(&mut self, group: GroupId, commits_told: Option<LogIndex>, has_waiting: bool) -> bool {
         let was_empty = self.is_empty();
         if let Some(told) = commits_told {
             self.commit_notices.entry(group).or_insert(told);
         }
-        if has_reads {
-            self.reads.insert(group);
+        if has_waiting {
+            self.spares.insert(group);
         }
         was_empty && !self.is_empty()
     }
 
     fn is_empty(&self) -> bool {
-        self.commit_notices.is_empty() && self.reads.is_empty()
+        self.commit_notices.is_empty() && self.spares.is_empty()
     }
 
     /// Ends the moment. Some of the groups may have sent their messages meanwhile.
@@ -66,17 +65,17 @@ mod tests {
         assert!(!delayed.note(GroupId(8), told(5), true) && !delayed.note(GroupId(7), told(4), false));
         let due = delayed.take();
         assert_eq!(due.commit_notices, BTreeMap::from([(GroupId(7), LogIndex(3)), (GroupId(8), LogIndex(5))]));
-        assert_eq!(due.reads, BTreeSet::from([GroupId(8)]));
+        assert_eq!(due.spares, BTreeSet::from([GroupId(8)]));
         assert!(delayed.note(GroupId(7), None, true), "the next moment begins");
     }
 
     #[test]
-    fn many_groups_send_their_reads_but_no_commit_notices() {
+    fn many_groups_send_to_their_spares_but_no_commit_notices() {
         for (groups, notices) in [(16, 16), (17, 0)] {
             let mut delayed = Delayed::default();
             (0..groups).for_each(|group| _ = delayed.note(GroupId(group), Some(LogIndex(1)), true));
             let due = delayed.take();
-            assert_eq!((due.commit_notices.len(), due.reads.len() as u64), (notices, groups));
+            assert_eq!((due.commit_notices.len(), due.spares.len() as u64), (notices, groups));
         }
     }
 }

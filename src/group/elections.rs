@@ -84,6 +84,14 @@ impl Elections {
         }
     }
 
+    /// Whether a hurried campaign is pending in this term. It then counts as begun.
+    pub(super) fn take_turn(&mut self, term: u64) -> bool {
+        let Some(hurry) = self.hurry.as_mut().filter(|it| it.term == term && it.tries_left > 0) else { return false };
+        hurry.tries_left -= 1;
+        hurry.wait_ticks = HURRY_AGAIN_TICKS + hurry.rank;
+        true
+    }
+
     /// The timer for the tick that comes.
     pub(super) fn before_tick(&mut self, standing: Standing) -> Timer {
         if self.drawn_for != Some((standing.term, standing.role)) {

@@ -54,6 +54,16 @@ impl<S: StateMachine> Replica<S> {
         self.note_role();
     }
 
+    /// If the first candidate after the leader's loss lacks entries, this replica does not wait for its own turn.
+    pub(super) fn campaign_if_outdated(&mut self, pre_vote: &Message) {
+        let (standing, raft) = (self.standing(), &self.raw_node.raft);
+        let is_free = standing.role == StateRole::Follower && !standing.knows_leader && standing.may_campaign;
+        let is_outdated = !raft.raft_log.is_up_to_date(pre_vote.index, pre_vote.log_term);
+        if is_outdated && is_free && raft.promotable() && self.elections.take_turn(standing.term) {
+            let _ = self.raw_node.campaign(); // otherwise the timer starts the next
+        }
+    }
+
     /// Nobody leads as far as is known here: the group is new, or its nodes start again. The first voter campaigns at
     /// once, in a group whose members never changed the preferred leader; the others follow one after the other. If
     /// somebody does lead, the others ignore the candidate.
@@ -178,6 +188,7 @@ impl<S: StateMachine> Replica<S> {
             self.step_down();
             return;
         }
+        self.contacts.iter_mut().for_each(|contact| contact.is_spare = false);
         self.tick_snapshots();
         self.leave_joint();
     }

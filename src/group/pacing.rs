@@ -2,9 +2,11 @@
 //!
 //! - A follower responds to heartbeats while it syncs, so its leader keeps its quorum.
 //! - Raft takes each such response as a reason to send more entries. The leader ignores that while they would only queue.
+//! - It notes which followers are not needed for a majority, so that its host can send to them in batches.
 //! - Timers that wait for the syncs of a majority run more slowly when those are slow.
 
 use super::contacts::Link;
+use super::inbound::StepRejection;
 use super::machine::StateMachine;
 use super::replica::Replica;
 use balsa_common::ids::{NodeId, ReplicaId};
@@ -102,6 +104,9 @@ impl<S: StateMachine> Replica<S> {
         let holds = message.msg_type() == MessageType::MsgHeartbeatResponse
             && self.led.is_some_and(|term| term.0 == message.term)
             && (message.reject || is_queued());
+        if !holds && message.msg_type() == MessageType::MsgHeartbeatResponse && self.is_leader() {
+            self.make_room_for_probe(from);
+        }
         let progress = if holds { self.raw_node.raft.mut_prs().get_mut(from) } else { None };
         // Raft has no switch for this, but sends nothing to a member that awaits a snapshot.
         let before = progress.map(|it| (std::mem::replace(&mut it.state, ProgressState::Snapshot), it.paused));
@@ -111,6 +116,35 @@ impl<S: StateMachine> Replica<S> {
             (progress.state, progress.paused) = before;
         }
         stepped
+    }
+
+    /// Raft frees one place in a full window for its probe. That is too few if a large append has shrunk the window below
+    /// the number of appends that were lost.
+    fn make_room_for_probe(&mut self, to: u64) {
+        let Some(progress) = self.raw_node.raft.mut_prs().get_mut(to) else { return };
+        while progress.ins.full() && progress.ins.count() > 0 {
+            progress.ins.free_first_one();
+        }
+    }
+
+    /// Steps a message. If it completes the majority for a commit or a read, notes the followers outside that majority.
+    pub(super) fn step_noting_spares(&mut self, message: Message) -> Result<(), StepRejection> {
+        let (raft, from) = (&self.raw_node.raft, message.from);
+        let (committed, reads) = (raft.raft_log.committed, raft.pending_read_count());
+        let read = raft.read_only.pending_read_index.get(&message.context[..]).filter(|_| reads > 0);
+        let confirmed_by = Vec::from_iter(read.into_iter().flat_map(|read| read.acks.iter().copied()));
+        self.step_raft(message)?;
+        let raft = &self.raw_node.raft;
+        let has_committed = raft.raft_log.committed > committed;
+        if self.is_leader() && (has_committed || raft.pending_read_count() < reads) {
+            for contact in self.contacts.iter_mut() {
+                contact.is_spare = match has_committed {
+                    true => raft.prs().get(contact.id).is_some_and(|it| it.matched < raft.raft_log.committed),
+                    false => contact.id != from && !confirmed_by.contains(&contact.id),
+                };
+            }
+        }
+        Ok(())
     }
 
     /// The connected members that lack committed entries, and have done so for long or since their node was down. The

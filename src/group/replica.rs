@@ -293,8 +293,9 @@ impl<S: StateMachine> Replica<S> {
                 let Some(message) = inbound::repair(&self.raw_node.raft, message) else { return Ok(()) };
                 if kind == MessageType::MsgRequestPreVote {
                     yield_to_rival(&mut self.raw_node.raft, &message);
+                    self.campaign_if_outdated(&message);
                 }
-                self.step_paced(message, Self::step_raft)?;
+                self.step_paced(message, Self::step_noting_spares)?;
                 if kind == MessageType::MsgAppendResponse {
                     self.note_fed(leader);
                 }
@@ -526,7 +527,7 @@ impl<S: StateMachine> Replica<S> {
         synced && self.installing.is_none() && self.raw_node.snap().is_none()
     }
 
-    fn standing(&self) -> Standing {
+    pub(super) fn standing(&self) -> Standing {
         let raft = &self.raw_node.raft;
         let is_ready = self.can_campaign() && raft.raft_log.unstable_entries().is_empty();
         Standing {
@@ -587,7 +588,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn step_raft(&mut self, message: Message) -> Result<(), StepRejection> {
+    pub(super) fn step_raft(&mut self, message: Message) -> Result<(), StepRejection> {
         let from = ReplicaId(message.from);
         if message.msg_type() == MessageType::MsgAppend {
             self.expect_messages(1);

@@ -3,6 +3,7 @@
 use super::comparing::Compared;
 use super::figures::Tally;
 use super::snapshots::Snapshots;
+use super::spares::Spares;
 use super::throttle::Copying;
 use super::{Common, HostError, ReplicaMetrics, Shell, Volume};
 use crate::effects::{Answer, Effects, Fetch, Token};
@@ -35,6 +36,7 @@ pub struct Hosted<S: StateMachine> {
     /// Its committed log.
     pub segments: Segments,
     order: EffectOrder,
+    pub(super) spares: Spares,
     /// Effects that wait until the segments are reset after an installed snapshot.
     pub(super) held: Option<Box<Effects>>,
     /// The entries that the segments lacked when a snapshot was offered, if the log is worth keeping.
@@ -96,6 +98,7 @@ impl<S: StateMachine> Hosted<S> {
             group,
             id,
             order: EffectOrder::default(),
+            spares: Spares::default(),
             held: None,
             unapplied: None,
             saving: None,
@@ -239,7 +242,8 @@ impl<S: StateMachine> Hosted<S> {
             self.execute(effects, node, shell);
         }
         self.unapplied = None;
-        if node.delayed.note(self.group, self.replica.commits_told(), self.replica.reads.is_delaying()) {
+        self.spares.send_due(|message| shell.send(self.group, message));
+        if node.delayed.note(self.group, self.replica.commits_told(), self.spares.has_waiting()) {
             shell.send_delayed_soon();
         }
         if changed {
@@ -320,8 +324,11 @@ impl<S: StateMachine> Hosted<S> {
         if leads {
             self.led_tally.term = Some(self.replica.term());
         }
-        let (segments, led_tally) = (&mut self.segments, &mut self.led_tally);
-        let sink = &mut Sink { owner, leads, copying, withholds_state, segments, led_tally, node, shell, answers };
+        self.spares.ids.clear();
+        self.spares.ids.extend(self.replica.contacts.spares());
+        let (segments, led_tally, spares) = (&mut self.segments, &mut self.led_tally, &mut self.spares);
+        let sink =
+            &mut Sink { owner, leads, copying, withholds_state, segments, led_tally, spares, node, shell, answers };
         act(&mut self.order, &mut self.replica, sink);
     }
 
@@ -412,6 +419,7 @@ struct Sink<'a, T> {
     withholds_state: bool,
     segments: &'a mut Segments,
     led_tally: &'a mut Tally,
+    spares: &'a mut Spares,
     node: &'a mut Common,
     shell: &'a mut T,
     answers: &'a mut Vec<(Token, Answer)>,
@@ -431,7 +439,7 @@ impl<T: Shell> EffectSink for Sink<'_, T> {
         if self.withholds_state && message.msg_type() == MessageType::MsgSnapshot {
             return; // a second replica with a wrong state would condemn the right one
         }
-        self.shell.send(self.owner.group, message);
+        self.spares.offer(message, |message| self.shell.send(self.owner.group, message));
     }
 
     fn append(&mut self, frame: Frame) {

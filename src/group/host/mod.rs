@@ -15,6 +15,7 @@
 //! | `snapshots` | when snapshot files are written and fetched |
 //! | `roles` | how leader changes are logged |
 //! | `commits` | who waits for which group commit |
+//! | `spares` | which followers get small appends in batches |
 //! | `throttle` | how fast new replicas catch up |
 //! | `healing` | when damaged segments are repaired |
 //! | `comparing` | when states are hashed, and what happens to a diverged replica |
@@ -41,6 +42,7 @@ mod restoring;
 mod roles;
 mod scrubbing;
 mod snapshots;
+mod spares;
 mod throttle;
 
 pub use commits::SyncState;
@@ -592,8 +594,8 @@ impl<S: StateMachine> Host<S> {
         for (group, told) in due.commit_notices {
             self.act(group, |hosted| hosted.replica.send_commit_notices(told));
         }
-        for group in due.reads {
-            self.act(group, |hosted| hosted.replica.reads.stop_waiting());
+        for group in due.spares {
+            self.act(group, |hosted| hosted.spares.is_due = true);
         }
     }
 

@@ -171,3 +171,16 @@ fn the_groups_of_a_lost_node_take_turns_among_the_other_voters() {
     };
     assert_eq!([2, 3, 4].map(first_campaign), [1, 4, 1]);
 }
+
+#[test]
+fn after_the_leaders_loss_a_follower_campaigns_at_once_if_the_first_candidate_lacks_entries() {
+    for (is_lost, last_of_rival, campaigns) in [(true, 5, true), (true, 6, false), (false, 5, false)] {
+        let mut lone = Lone::follower();
+        lone.step(append(vec![command(6, "append x")], 6));
+        if is_lost {
+            lone.replica.leader_lost(id(2).node());
+        }
+        lone.step(Message { index: last_of_rival, log_term: TERM, ..message(MsgRequestPreVote, 3, TERM + 1) });
+        assert_eq!(!lone.sent_to(3, MsgRequestPreVote).is_empty(), campaigns, "{is_lost} {last_of_rival}");
+    }
+}

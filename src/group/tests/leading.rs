@@ -264,3 +264,30 @@ fn a_member_that_asks_for_votes_gets_a_heartbeat_with_the_next_tick() {
         assert_eq!(lone.sent_to(2, MsgHeartbeat).len(), usize::from(asks));
     }
 }
+
+#[test]
+fn a_follower_is_spare_from_a_commit_or_read_without_it_until_one_with_it_or_the_next_tick() {
+    let mut lone = Lone::leader();
+    for (needed, spare) in [(3, 2), (2, 3)] {
+        lone.propose("append x", needed.into());
+        lone.acknowledges(needed);
+        lone.acknowledges(spare);
+        assert_eq!(Vec::from_iter(lone.replica.contacts.spares()), ids(&[spare]));
+    }
+    lone.read(9);
+    let context = lone.sent_to(3, MsgHeartbeat).last().unwrap().context.clone();
+    lone.step(Message { context, ..lone.answer(MsgHeartbeatResponse, 3) });
+    assert_eq!(Vec::from_iter(lone.replica.contacts.spares()), ids(&[2]));
+    lone.ticks(1);
+    assert_eq!(Vec::from_iter(lone.replica.contacts.spares()), ids(&[]));
+}
+
+#[test]
+fn lost_appends_are_probed_for_at_the_next_heartbeat_although_a_large_one_has_shrunk_the_window() {
+    let mut lone = Lone::leader();
+    (0..50).for_each(|token| lone.propose("append x", token));
+    lone.propose(&format!("append {}", "x".repeat(1_000_000)), 50);
+    lone.sent.clear();
+    lone.step(lone.answer(MsgHeartbeatResponse, 2));
+    assert_eq!(lone.sent_to(2, MsgAppend).len(), 1);
+}
