@@ -70,6 +70,7 @@ impl Strikes {
             let free = (self.options.reserve_bytes() as f64 * share) as u64;
             disk.set_capacity(full.then(|| disk.bytes_used() + free));
             if full {
+                self.stage.lacks_space(machine.id);
                 self.may_end.insert(machine.id);
                 self.full.insert(machine.id); // a life that begins meanwhile may end, too
             } else {
