@@ -325,7 +325,7 @@ impl<S: StateMachine> Hosted<S> {
             self.led_tally.term = Some(self.replica.term());
         }
         self.spares.ids.clear();
-        self.spares.ids.extend(self.replica.contacts.spares());
+        self.spares.ids.extend(self.replica.contacts.spares().filter(|_| !node.writers.are_many()));
         let (segments, led_tally, spares) = (&mut self.segments, &mut self.led_tally, &mut self.spares);
         let sink =
             &mut Sink { owner, leads, copying, withholds_state, segments, led_tally, spares, node, shell, answers };
@@ -431,6 +431,7 @@ impl<T: Shell> EffectSink for Sink<'_, T> {
     }
 
     fn persist(&mut self, write: GroupWrite) -> u64 {
+        self.node.writers.note(write.group);
         self.node.cap.adds(&write, self.leads);
         self.node.commits.add(write)
     }

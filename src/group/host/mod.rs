@@ -196,6 +196,7 @@ struct Common {
     damaged: BTreeMap<GroupId, DamagedReplica>,
     leftover_ends: super::leftover::Ends,
     delayed: Delayed,
+    writers: spares::Writers,
     roles: Roles,
     cap: JournalCap,
     /// The tick at which the journal went beyond its cap.
@@ -261,6 +262,7 @@ impl<S: StateMachine> Host<S> {
             damaged: BTreeMap::new(),
             leftover_ends: Default::default(),
             delayed: Delayed::default(),
+            writers: Default::default(),
             roles: Roles::default(),
             cap,
             over_cap_since: 0,
@@ -615,6 +617,7 @@ impl<S: StateMachine> Host<S> {
     /// A tick has passed, see [`Host::tick_groups`]. Says how the journal's disk does.
     pub fn tick(&mut self) -> SyncState {
         self.node.tick += 1;
+        self.node.writers.tick();
         self.node.roles.tell(&self.node.log);
         self.node.measure_writes();
         let options = &self.node.options;

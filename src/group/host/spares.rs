@@ -4,11 +4,44 @@
 //! [moment](crate::delayed), which saves most of its messages and syncs. To Raft this is only a slow link, so it cannot
 //! affect safety. If a needed follower stalls, the spare one confirms a moment later, and takes its place. In each tick
 //! all followers start equal again, so the fastest are the needed ones.
+//!
+//! While many groups write, they share their messages and syncs anyway. No follower is spare then, so that each commit
+//! takes whichever is ready first.
 
+use balsa_common::ids::GroupId;
 use raft::eraftpb::{Message, MessageType};
 
 /// Larger appends cost little for their size, and do not wait.
 const WAITING_BYTES_MAX: usize = 16 << 10;
+
+/// With more groups that write, no follower is spare.
+const WRITERS_MAX: usize = 2;
+
+/// The groups of a host that have written entries lately.
+#[derive(Default)]
+pub(super) struct Writers {
+    /// Those of this tick, until there are too many.
+    groups: Vec<GroupId>,
+    were_many: bool,
+}
+
+impl Writers {
+    pub fn note(&mut self, group: GroupId) {
+        if self.groups.len() <= WRITERS_MAX && !self.groups.contains(&group) {
+            self.groups.push(group);
+        }
+    }
+
+    pub fn tick(&mut self) {
+        self.were_many = self.groups.len() > WRITERS_MAX;
+        self.groups.clear();
+    }
+
+    /// In this tick or the one before.
+    pub fn are_many(&self) -> bool {
+        self.were_many || self.groups.len() > WRITERS_MAX
+    }
+}
 
 /// The spare followers of one leader.
 #[derive(Default)]
@@ -99,6 +132,17 @@ mod tests {
         let entries = [6, 7].map(|index| append(SPARE, index, 9).entries).concat();
         assert_eq!(at_once, [append(2, 6, 9)]);
         assert_eq!(later, [Message { entries, commit: 6, ..append(SPARE, 6, 9) }, read("b")]);
+    }
+
+    #[test]
+    fn three_writers_are_many_until_a_whole_tick_has_had_fewer() {
+        let mut writers = Writers::default();
+        let are_many = [&[1, 2, 1][..], &[1, 2, 3], &[1], &[1]].map(|groups| {
+            writers.tick();
+            groups.iter().for_each(|group| writers.note(GroupId(*group)));
+            writers.are_many()
+        });
+        assert_eq!(are_many, [false, true, true, false]);
     }
 
     #[test]
