@@ -90,8 +90,14 @@ pub fn check(reading: &Reading, raw: &[Record], start: u64, is_compacted: bool) 
     for offset in reading.gaps(start).map(|offset| offset as usize) {
         let replaces =
             |later: usize| fates[later] == Fate::Committed && raw[later].content.key == raw[offset].content.key;
+        let is_revived = || {
+            let mut earlier = reading.records.iter().map(|seen| seen.offset as usize).filter(|at| *at < offset);
+            earlier.any(|at| raw[at].content.key == raw[offset].content.key)
+        };
         match fates[offset] {
             Fate::Aborted | Fate::Marker => {}
+            // A tombstone expires, but never before the records that it deletes.
+            Fate::Committed if is_compacted && raw[offset].content.value.is_none() && !is_revived() => {}
             Fate::Committed if is_compacted && (offset + 1..raw.len()).any(replaces) => {}
             fate => return Err(format!("passes offset {offset}, which is {fate:?}")),
         }
