@@ -114,6 +114,16 @@ pub struct Programs {
     /// Directory with Kafka's jars
     #[arg(long, value_name = "DIR")]
     pub kafka: Option<PathBuf>,
+    /// This program, for tests, in which another one runs.
+    #[arg(skip)]
+    pub compare: Option<PathBuf>,
+}
+
+impl Programs {
+    /// This program, which is also the bound and the instant server.
+    pub fn own(&self) -> PathBuf {
+        self.compare.clone().or_else(|| std::env::current_exe().ok()).unwrap_or_default()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

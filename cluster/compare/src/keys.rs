@@ -45,9 +45,8 @@ pub async fn load(
     let puts = || async { Ok(Puts::new(channel_to(url)?, numbers, load)) };
     let watched = || async { Watched::open(url, connections, puts().await?).await };
     match load.mode {
-        Mode::Watched if load.cheap => cheap::watchers::load(url, connections, load, timing, probe).await,
-        Mode::Watched => drive(open_lanes(load, connections, watched).await?, load, timing, probe).await,
         _ if load.cheap => cheap::calls::put(url, connections, load, timing, probe).await,
+        Mode::Watched => drive(open_lanes(load, connections, watched).await?, load, timing, probe).await,
         _ => drive(open_lanes(load, connections, puts).await?, load, timing, probe).await,
     }
 }

@@ -16,11 +16,16 @@ fn ground(test: &str) -> Ground {
     Ground::new(&below, false).expect("the target directory is on a disk")
 }
 
+fn bound(program: &str) -> Bound {
+    let mut options = Options::by_default();
+    options.programs.compare = Some(PathBuf::from(program));
+    Bound::new(&options)
+}
+
 #[tokio::test]
 async fn the_bound_acknowledges_every_kind_of_load_and_leaves_nothing() {
     let ground = ground("loads");
-    let program = PathBuf::from(env!("CARGO_BIN_EXE_balsa-compare"));
-    let mut bound = Bound::new(&Options::by_default()).with_program(program);
+    let mut bound = bound(env!("CARGO_BIN_EXE_balsa-compare"));
     bound.start(&ground).await.expect("it starts");
     for (in_flight, batch, record_bytes) in [(1, 1, 100), (64, 1, 100), (1000, 1, 100), (32, 100, 1024)] {
         let load = Load { mode: Mode::Stream, cheap: false, in_flight, batch, record_bytes };
@@ -31,7 +36,6 @@ async fn the_bound_acknowledges_every_kind_of_load_and_leaves_nothing() {
         );
         assert!(measured.written_bytes_per_record >= 2.0 * record_bytes as f64, "a majority writes: {measured:?}");
     }
-    bound.attempt(0).await.expect("it still takes a single record");
     let probe = bound.servers().probe();
     assert!(probe.read().server_cpu > Duration::ZERO, "its processes did something");
     bound.stop();
@@ -44,7 +48,7 @@ async fn the_bound_acknowledges_every_kind_of_load_and_leaves_nothing() {
 #[tokio::test]
 async fn a_dead_node_is_told_of_and_not_waited_for() {
     let ground = ground("dead");
-    let mut bound = Bound::new(&Options::by_default()).with_program(PathBuf::from("/bin/false"));
+    let mut bound = bound("/bin/false");
     let failure = bound.start(&ground).await.expect_err("it can't start");
     assert!(failure.told().contains("ended with"), "{}", failure.told());
 }

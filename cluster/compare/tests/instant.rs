@@ -14,8 +14,9 @@ async fn start(test: &str, calls: Calls) -> (Ground, Instant) {
     let below = Path::new(env!("CARGO_TARGET_TMPDIR")).join(test);
     std::fs::create_dir_all(&below).expect("a directory of its own");
     let ground = Ground::new(&below, false).expect("the target directory is on a disk");
-    let options = Options { partitions: 7, ..Options::by_default() };
-    let mut server = Instant::new(&options, calls).with_program(PathBuf::from(env!("CARGO_BIN_EXE_balsa-compare")));
+    let mut options = Options { partitions: 7, ..Options::by_default() };
+    options.programs.compare = Some(PathBuf::from(env!("CARGO_BIN_EXE_balsa-compare")));
+    let mut server = Instant::new(&options, calls);
     server.start(&ground).await.expect("it starts");
     (ground, server)
 }

@@ -2,11 +2,12 @@
 
 use super::grpc::{decode, Connection};
 use super::on_one_thread;
+use super::watchers::Watched;
 use crate::by_key::Found;
 use crate::failure::Failure;
 use crate::keys::{messages, KEYS, PUT};
 use crate::lanes::{drive, open_lanes, Lane};
-use crate::load::{Load, Measured, Timing};
+use crate::load::{Load, Measured, Mode, Timing};
 use crate::usage::Probe;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,10 +16,10 @@ use std::sync::Arc;
 
 pub use super::grpc::Prepared;
 
-/// Puts the same keys and values as the tonic client, and measures.
+/// Puts the same keys and values as the tonic client, with watchers if the load has them, and measures.
 ///
 /// # Errors
-/// That of the first call that fails.
+/// `Failed` if a call fails, or a watcher does not get exactly the revision of each put.
 pub async fn put(
     url: &str,
     connections: usize,
@@ -30,7 +31,12 @@ pub async fn put(
     let load = *load;
     on_one_thread(async move {
         let puts = Arc::new(Puts::new(&url, &load)?);
-        let open = || async { Ok(Writer { connection: Connection::open(&url).await?, puts: puts.clone() }) };
+        let open =
+            || async { Ok::<_, Failure>(Writer { connection: Connection::open(&url).await?, puts: puts.clone() }) };
+        if load.mode == Mode::Watched {
+            let watched = Watched::open(&url, connections, open().await?).await?;
+            return drive(vec![(watched, 1)], &load, timing, probe).await;
+        }
         drive(open_lanes(&load, connections, open).await?, &load, timing, probe).await
     })
     .await
@@ -61,34 +67,36 @@ pub async fn look_up(
 }
 
 /// One put for each key, sent in turn.
-pub(super) struct Puts {
+struct Puts {
     requests: Vec<Prepared>,
     sent: AtomicUsize,
 }
 
 impl Puts {
-    pub(super) fn new(url: &str, load: &Load) -> Result<Puts, Failure> {
+    fn new(url: &str, load: &Load) -> Result<Puts, Failure> {
         let value = load.record();
         let requests = (0..KEYS).map(|key| Prepared::new(url, PUT, &messages::Put::numbered(key, &value)));
         Ok(Puts { requests: requests.collect::<Result<_, _>>()?, sent: AtomicUsize::new(0) })
     }
-
-    /// Returns the encoded response.
-    pub(super) async fn send_next(&self, connection: &Connection) -> Result<Bytes, Failure> {
-        let at = self.sent.fetch_add(1, Ordering::Relaxed) % self.requests.len();
-        connection.call(&self.requests[at]).await
-    }
 }
 
-struct Writer {
+pub(super) struct Writer {
     connection: Connection,
     puts: Arc<Puts>,
+}
+
+impl Writer {
+    /// Sends the next put, and returns the encoded response.
+    pub(super) async fn put(&self) -> Result<Bytes, Failure> {
+        let at = self.puts.sent.fetch_add(1, Ordering::Relaxed) % self.puts.requests.len();
+        self.connection.call(&self.puts.requests[at]).await
+    }
 }
 
 #[async_trait]
 impl Lane for Writer {
     async fn append(&self) -> Result<(), Failure> {
-        self.puts.send_next(&self.connection).await.map(|_| ())
+        self.put().await.map(|_| ())
     }
 }
 

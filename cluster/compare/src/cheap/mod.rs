@@ -8,7 +8,7 @@ pub mod calls;
 mod grpc;
 pub mod producer;
 mod requests;
-pub mod watchers;
+mod watchers;
 
 use crate::failure::Failure;
 use std::future::Future;

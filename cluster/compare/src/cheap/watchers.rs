@@ -1,13 +1,10 @@
 //! One writer and many watchers, each on its own stream. The next put waits until every watcher has the last one.
 
-use super::calls::Puts;
+use super::calls::Writer;
 use super::grpc::{decode, Connection, Prepared};
-use super::on_one_thread;
 use crate::failure::Failure;
 use crate::keys::{messages, WATCH, WATCHERS};
-use crate::lanes::{drive, Lane};
-use crate::load::{Load, Measured, Timing};
-use crate::usage::Probe;
+use crate::lanes::Lane;
 use async_trait::async_trait;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,32 +14,24 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Stands for the response that confirms a new watch. No put has this revision.
 const CREATED: i64 = 0;
 
-/// Opens the watches, puts keys one at a time, and measures.
-///
-/// # Errors
-/// `Failed` if a call fails, or a watcher does not get exactly the revision of each put.
-pub async fn load(
-    url: &str,
-    connections: usize,
-    load: &Load,
-    timing: Timing,
-    probe: Probe,
-) -> Result<Measured, Failure> {
-    let url = url.to_string();
-    let load = *load;
-    on_one_thread(async move {
+pub(super) struct Watched {
+    writer: Writer,
+    tally: Arc<watch::Sender<Tally>>,
+}
+
+impl Watched {
+    /// Returns once the server has confirmed every watch.
+    pub(super) async fn open(url: &str, connections: usize, writer: Writer) -> Result<Watched, Failure> {
         let tally = Arc::new(watch::Sender::new(Tally::default()));
-        let request = Prepared::new(&url, WATCH, &messages::Watch::of_all_keys())?;
-        let connections = Connection::open_many(&url, connections).await?;
+        let request = Prepared::new(url, WATCH, &messages::Watch::of_all_keys())?;
+        let connections = Connection::open_many(url, connections).await?;
         for connection in connections.into_iter().cycle().take(WATCHERS as usize) {
             tokio::spawn(run_watcher(connection, request.clone(), tally.clone()));
         }
         let created = tokio::time::timeout(CREATE_TIMEOUT, until_all_have(&tally, CREATED)).await;
         created.map_err(|error| Failure::of("creating the watches", error))??;
-        let writer = Writer { connection: Connection::open(&url).await?, puts: Puts::new(&url, &load)?, tally };
-        drive(vec![(writer, 1)], &load, timing, probe).await
-    })
-    .await
+        Ok(Watched { writer, tally })
+    }
 }
 
 /// How many watchers have the newest revision.
@@ -72,16 +61,10 @@ async fn until_all_have(tally: &watch::Sender<Tally>, revision: i64) -> Result<(
     failure.map_or(Ok(()), |failure| Err(Failure::of("a watcher", failure)))
 }
 
-struct Writer {
-    connection: Connection,
-    puts: Puts,
-    tally: Arc<watch::Sender<Tally>>,
-}
-
 #[async_trait]
-impl Lane for Writer {
+impl Lane for Watched {
     async fn append(&self) -> Result<(), Failure> {
-        let done: messages::PutDone = decode(&self.puts.send_next(&self.connection).await?)?;
+        let done: messages::PutDone = decode(&self.writer.put().await?)?;
         let revision = done.header.map(|header| header.revision).filter(|revision| *revision != CREATED);
         let revision = revision.ok_or_else(|| Failure::Failed("the response to a put has no revision".to_string()))?;
         until_all_have(&self.tally, revision).await

@@ -8,7 +8,6 @@ use crate::ground::{free_ports, local, Ground};
 use crate::load::{Load, Measured, Timing};
 use crate::servers::Servers;
 use async_trait::async_trait;
-use std::env;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -20,7 +19,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub struct Bound {
-    program: Option<PathBuf>,
+    program: PathBuf,
     connections: usize,
     partitions: u32,
     first: SocketAddr,
@@ -30,12 +29,7 @@ pub struct Bound {
 impl Bound {
     pub fn new(options: &Options) -> Bound {
         let (connections, partitions) = (options.connections as usize, options.partitions);
-        Bound { program: None, connections, partitions, first: local(0), servers: Servers::default() }
-    }
-
-    /// With this program for its nodes, where it is not the one that runs.
-    pub fn with_program(self, program: PathBuf) -> Bound {
-        Bound { program: Some(program), ..self }
+        Bound { program: options.programs.own(), connections, partitions, first: local(0), servers: Servers::default() }
     }
 }
 
@@ -49,24 +43,11 @@ impl Peer for Bound {
         "the bound"
     }
 
-    fn elects(&self) -> bool {
-        false
-    }
-
-    fn find(&mut self) -> Result<String, Failure> {
-        if self.program.is_none() {
-            self.program = Some(env::current_exe().map_err(Failure::io("find this program itself"))?);
-        }
-        Ok(String::new())
-    }
-
     async fn start(&mut self, ground: &Ground) -> Result<(), Failure> {
-        self.find()?;
-        let program = self.program.clone().unwrap_or_default();
         let dir = ground.cluster(self.key())?;
         let addresses: Vec<SocketAddr> = free_ports(3)?.into_iter().map(local).collect();
         for (number, address) in addresses.iter().enumerate() {
-            let mut node = Command::new(&program);
+            let mut node = Command::new(&self.program);
             node.args(["bound-node", "--listen", &address.to_string(), "--file"]);
             node.arg(dir.join(format!("node{}", number + 1)));
             node.args(["--partitions", &self.partitions.to_string()]);
@@ -83,14 +64,6 @@ impl Peer for Bound {
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {
         client::drive(self.first, load, self.connections, timing, self.servers.probe()).await
-    }
-
-    async fn leader(&mut self) -> Result<usize, Failure> {
-        Ok(0)
-    }
-
-    async fn attempt(&mut self, _node: usize) -> Result<(), Failure> {
-        append_one(self.first).await
     }
 
     fn servers(&mut self) -> &mut Servers {

@@ -61,6 +61,10 @@ impl Peer for Etcd {
         "etcd"
     }
 
+    fn elects(&self) -> bool {
+        true
+    }
+
     fn find(&mut self) -> Result<String, Failure> {
         self.program =
             find_program(self.given.as_deref(), "etcd", "apt-get install etcd-server, or name it with --etcd")?;

@@ -11,7 +11,6 @@ use crate::librdkafka::Clients;
 use crate::load::{Load, Measured, Mode, Timing};
 use crate::servers::Servers;
 use async_trait::async_trait;
-use std::env;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -28,7 +27,7 @@ pub enum Calls {
 #[derive(Debug)]
 pub struct Instant {
     calls: Calls,
-    program: Option<PathBuf>,
+    program: PathBuf,
     connections: usize,
     partitions: u32,
     url: String,
@@ -42,7 +41,7 @@ impl Instant {
     pub fn new(options: &Options, calls: Calls) -> Instant {
         Instant {
             calls,
-            program: None,
+            program: options.programs.own(),
             connections: options.connections as usize,
             partitions: options.partitions,
             url: String::new(),
@@ -51,11 +50,6 @@ impl Instant {
             librdkafka: Clients::new(options),
             servers: Servers::default(),
         }
-    }
-
-    /// With this program as the server, where it is not the one that runs.
-    pub fn with_program(self, program: PathBuf) -> Instant {
-        Instant { program: Some(program), ..self }
     }
 }
 
@@ -76,24 +70,12 @@ impl Peer for Instant {
         false
     }
 
-    fn elects(&self) -> bool {
-        false
-    }
-
-    fn find(&mut self) -> Result<String, Failure> {
-        if self.program.is_none() {
-            self.program = Some(env::current_exe().map_err(Failure::io("find this program itself"))?);
-        }
-        Ok(String::new())
-    }
-
     async fn start(&mut self, ground: &Ground) -> Result<(), Failure> {
-        self.find()?;
         let log = ground.cluster(self.key())?.join("log");
         let addresses: Vec<String> = free_ports(1 + NODES)?.into_iter().map(|port| local(port).to_string()).collect();
         self.url = format!("http://{}", addresses[0]);
         self.brokers = addresses[1..].join(",");
-        let mut server = Command::new(self.program.clone().unwrap_or_default());
+        let mut server = Command::new(&self.program);
         server.args(["instant-server", "--grpc", &addresses[0], "--brokers", &self.brokers]);
         server.args(["--partitions", &self.partitions.to_string()]);
         self.servers.start(self.title(), log, &mut server)?;
@@ -117,14 +99,6 @@ impl Peer for Instant {
             Mode::Librdkafka(traffic) => self.librdkafka.load(&self.brokers, load, traffic, timing, probe).await,
             Mode::Produced(_) | Mode::Consumed => Err(Failure::of(self.key(), "Kafka's Java tools are not served")),
         }
-    }
-
-    async fn leader(&mut self) -> Result<usize, Failure> {
-        Ok(0)
-    }
-
-    async fn attempt(&mut self, _node: usize) -> Result<(), Failure> {
-        put_one(&self.url, &self.keys).await
     }
 
     fn servers(&mut self) -> &mut Servers {

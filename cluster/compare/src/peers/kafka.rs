@@ -219,11 +219,6 @@ impl Peer for Kafka {
         self.syncing == Syncing::Always
     }
 
-    /// It does, but a client of ours would have to speak its protocol to see it.
-    fn elects(&self) -> bool {
-        false
-    }
-
     fn runs_on_jvm(&self) -> bool {
         true
     }
@@ -267,14 +262,6 @@ impl Peer for Kafka {
         // Followers keep fetching idle partitions, which would slow down later rounds.
         self.programs.run(&[TOPIC_COMMAND, "--bootstrap-server", &address, "--delete", "--topic", &topic]).await?;
         measured
-    }
-
-    async fn leader(&mut self) -> Result<usize, Failure> {
-        Err(Failure::Failed("nobody asks Kafka for its leader".to_string()))
-    }
-
-    async fn attempt(&mut self, _node: usize) -> Result<(), Failure> {
-        Err(Failure::Failed("nobody appends single records to Kafka".to_string()))
     }
 
     fn servers(&mut self) -> &mut Servers {

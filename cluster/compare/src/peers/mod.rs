@@ -40,9 +40,9 @@ pub trait Peer: Send {
         true
     }
 
-    /// False if there is nobody to take over from a leader that is killed.
+    /// True if its failover can be measured. Only then are `leader` and `attempt` called.
     fn elects(&self) -> bool {
-        true
+        false
     }
 
     /// True if it is slow until its JIT compiler has seen the load.
@@ -50,11 +50,13 @@ pub trait Peer: Send {
         false
     }
 
-    /// Looks for its programs, and returns their version.
+    /// Looks for its programs, and returns their version. A peer that is part of this program has none.
     ///
     /// # Errors
     /// `Absent`, with what to install.
-    fn find(&mut self) -> Result<String, Failure>;
+    fn find(&mut self) -> Result<String, Failure> {
+        Ok(String::new())
+    }
 
     /// Starts the cluster on a directory that is empty, and returns when it takes appends.
     ///
@@ -72,13 +74,17 @@ pub trait Peer: Send {
     ///
     /// # Errors
     /// `Failed` if there is none.
-    async fn leader(&mut self) -> Result<usize, Failure>;
+    async fn leader(&mut self) -> Result<usize, Failure> {
+        Err(Failure::of(self.title(), "its failover is not measured"))
+    }
 
     /// Appends one record, through that node if it matters. Gives up when it is dropped.
     ///
     /// # Errors
     /// What its client says, such as that the node is gone.
-    async fn attempt(&mut self, node: usize) -> Result<(), Failure>;
+    async fn attempt(&mut self, _node: usize) -> Result<(), Failure> {
+        Err(Failure::of(self.title(), "its failover is not measured"))
+    }
 
     /// Its processes: their processor time, and their end.
     fn servers(&mut self) -> &mut Servers;
