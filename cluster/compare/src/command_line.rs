@@ -3,6 +3,7 @@
 use crate::load::Timing;
 use crate::peers;
 use crate::rows;
+use crate::studies;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,6 +24,9 @@ lookup-64, kafka-100, kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-
 e2e-keys, e2e.
 With a client that costs little CPU time: cheap-keys-64, cheap-keys-1000, cheap-watch-1000, cheap-lookup-64,
 cheap-produce-keys, cheap-produce-small, cheap-produce-large.
+Studies: archive, compaction-memory, compaction-latency, compaction-steady, distance-bulk, distance-partition, distance-put,
+distance-consumer, distance-transaction, distance-copy, groups, keys-small, keys-large, large-records, queues, schemas, threads,
+transactions. compaction, distance and keys select all studies that begin with that word.
 
 Examples:
   balsa-compare --balsa target/dist/balsa
@@ -32,6 +36,7 @@ Examples:
   balsa-compare --rounds 1 --jvm-warmup 0         a quick check, too short to be reliable
   balsa-compare --failover                        write downtime after kill -9 of the leader
   balsa-compare --reads                           read throughput, compared with the raw disk
+  balsa-compare --study large-records             small appends beside records of 10 MB
   balsa-compare -o json > comparison.json
 
 Exit codes: 0 done, 1 a peer or Balsa failed (the rest is still measured), 2 wrong usage, 130 interrupted. cluster/compare/README.md
@@ -85,6 +90,15 @@ pub struct Options {
     /// Measure how fast one consumer reads a partition from the disk, beside the disk alone, and nothing else
     #[arg(long, conflicts_with = "failover")]
     pub reads: bool,
+    /// Run this study, and nothing else
+    #[arg(long, value_name = "STUDY", conflicts_with_all = ["failover", "reads", "rows", "rounds", "seconds", "warmup", "partitions"], value_parser = clap::builder::PossibleValuesParser::new(studies::choices()), hide_possible_values = true)]
+    pub study: Option<String>,
+    /// Run the study at a tiny size, which only shows that it works
+    #[arg(long, requires = "study")]
+    pub quick: bool,
+    /// Multiply the amount of data in the studies archive, compaction and keys
+    #[arg(long, default_value_t = 1.0, value_name = "FACTOR", requires = "study", value_parser = factor)]
+    pub scale: f64,
     /// What to print
     #[arg(short, long, default_value = "text", value_name = "FORMAT")]
     pub output: Format,
@@ -114,6 +128,9 @@ pub struct Programs {
     /// Directory with Kafka's jars
     #[arg(long, value_name = "DIR")]
     pub kafka: Option<PathBuf>,
+    /// rclone, for the study archive [default: on PATH]
+    #[arg(long, value_name = "PATH")]
+    pub rclone: Option<PathBuf>,
     /// This program, for tests, in which another one runs.
     #[arg(skip)]
     pub compare: Option<PathBuf>,
@@ -168,6 +185,11 @@ fn property(text: &str) -> Result<(String, String), String> {
     Ok((name.to_string(), value.to_string()))
 }
 
+fn factor(text: &str) -> Result<f64, String> {
+    let factor = text.parse().ok().filter(|factor| (0.01..=100.0).contains(factor));
+    factor.ok_or_else(|| "expected a number from 0.01 to 100".to_string())
+}
+
 impl Options {
     pub fn timing(&self) -> Timing {
         Timing { warmup: Duration::from_secs(self.warmup.into()), measured: Duration::from_secs(self.seconds.into()) }
@@ -201,9 +223,9 @@ mod tests {
     }
 
     #[test]
-    fn help_names_every_peer_and_row() {
+    fn help_names_every_peer_row_and_study() {
         let help = CommandLine::command().render_long_help().to_string();
-        for key in peers::KEYS.iter().chain(&rows::keys()) {
+        for key in peers::KEYS.iter().chain(&rows::keys()).chain(&studies::choices()) {
             assert!(help.contains(key), "--help does not tell of {key}");
         }
     }

@@ -75,6 +75,19 @@ impl Drop for Ground {
     }
 }
 
+/// All files with this extension at any depth. A server may delete files meanwhile, so errors are ignored.
+pub fn files_below(dir: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        if path.is_dir() {
+            files.extend(files_below(&path, extension));
+        } else if path.extension().is_some_and(|its| its == extension) {
+            files.push(path);
+        }
+    }
+    files
+}
+
 /// So many ports of 127.0.0.1 that nobody listens on, all different.
 ///
 /// # Errors

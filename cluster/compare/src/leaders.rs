@@ -14,7 +14,7 @@ const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
 /// # Errors
 /// `Failed`, with the last counts.
 pub async fn until_spread<F>(
-    servers: &mut Servers,
+    servers: &Servers,
     title: &str,
     partitions: u32,
     leaders: impl Fn() -> F,

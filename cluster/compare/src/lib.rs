@@ -5,6 +5,7 @@
 //! | `command_line` | options, and what `--help` says |
 //! | `rows` | what is measured: the loads, and whom each is put to |
 //! | `run` | the order of things: who is started when, whose turn it is; the only module that decides it |
+//! | `studies` | measurements that are no comparison of one load, one file each |
 //! | `peers` | one file for each peer: how its cluster is started and loaded |
 //! | `bound` | three processes that write, sync and acknowledge, and nothing else |
 //! | `instant` | a server that responds at once and stores nothing |
@@ -15,17 +16,20 @@
 //! | `kafka_wire` | the basic types of Kafka's protocol |
 //! | `leaders` | the check that leaders are spread over the nodes |
 //! | `ground`, `servers` | the directory and the ports; processes and their end |
-//! | `usage` | the CPU time and disk writes of those processes |
+//! | `child`, `http` | programs that run as clients; HTTP/1.1 requests |
+//! | `usage` | the CPU time, memory and disk writes of those processes |
 //! | `machine` | the processor time that the machine's host kept from it |
 //! | `outcome`, `statistics`, `table` | what was seen, and how it is shown |
 
 pub mod bound;
 pub mod by_key;
 pub mod cheap;
+pub mod child;
 pub mod command_line;
 pub mod failover;
 pub mod failure;
 pub mod ground;
+pub mod http;
 pub mod instant;
 pub mod kafka_wire;
 pub mod keys;
@@ -41,5 +45,6 @@ pub mod rows;
 pub mod run;
 pub mod servers;
 pub mod statistics;
+pub mod studies;
 pub mod table;
 pub mod usage;

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// One topic serves all rounds: Kafka is slow for a while after it creates or deletes many partitions.
 pub const TOPIC: &str = "librdkafka";
 /// For the first records, and for those that are outstanding at the end.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_TIMEOUT: Duration = Duration::from_millis(10);
 /// At a fixed rate, the records of one tick are due together. A timer for each would take CPU time from the servers.
@@ -82,14 +82,7 @@ impl Clients {
             return producer::load(target, traffic.keyed, load, timing, probe).await;
         }
         LazyLock::force(&EPOCH);
-        let mut producer = config(servers);
-        // Without a limit, the producer queues tiny requests at a slow server instead of forming larger batches.
-        producer.set("acks", "all").set("max.in.flight", "5");
-        for (name, value) in &self.properties {
-            producer.set(name, value);
-        }
-        let producer = producer.create_with_context(Reports::default())?;
-        let sender = Sender { producer, value: load.record(), keyed: traffic.keyed, sent: 0 };
+        let sender = self.sender(servers, load.record(), traffic.keyed)?;
         let partitions = self.partitions;
         let (offsets, sender) = blocking(move || Ok((sender.reach_all(partitions)?, sender))).await?;
         let Some(rate) = traffic.records_per_s else {
@@ -108,6 +101,17 @@ impl Clients {
         );
         sent.and(received)?.measured(&window, usage)
     }
+
+    /// A producer whose records all have this value.
+    pub(crate) fn sender(&self, servers: &str, value: Vec<u8>, keyed: bool) -> Result<Sender, Failure> {
+        let mut producer = config(servers);
+        // Without a limit, the producer queues tiny requests at a slow server instead of forming larger batches.
+        producer.set("acks", "all").set("max.in.flight", "5");
+        for (name, value) in &self.properties {
+            producer.set(name, value);
+        }
+        Ok(Sender { producer: producer.create_with_context(Reports::default())?, value, keyed, sent: 0 })
+    }
 }
 
 impl From<KafkaError> for Failure {
@@ -116,14 +120,16 @@ impl From<KafkaError> for Failure {
     }
 }
 
-fn config(servers: &str) -> ClientConfig {
+pub(crate) fn config(servers: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     // Older versions use Nagle's algorithm by default, which adds delays that no server causes.
     config.set("bootstrap.servers", servers).set("socket.nagle.disable", "true");
     config
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Failure::of("the client's thread", error))?
 }
 
@@ -177,7 +183,7 @@ impl ProducerContext for Reports {
     }
 }
 
-struct Sender {
+pub(crate) struct Sender {
     producer: BaseProducer<Reports>,
     value: Vec<u8>,
     keyed: bool,
@@ -186,6 +192,26 @@ struct Sender {
 }
 
 impl Sender {
+    /// Sends records to one partition, and blocks until all are acknowledged.
+    pub(crate) fn deliver(&self, topic: &str, partition: usize, records: usize) -> Result<(), Failure> {
+        for _ in 0..records {
+            let record = BaseRecord::<(), _, _>::with_opaque_to(topic, UNTIMED).payload(&self.value[..]);
+            self.producer.send(record.partition(partition as i32)).map_err(|(error, _)| error)?;
+        }
+        self.flush().map(|_| ())
+    }
+
+    pub(crate) fn init_transactions(&self) -> Result<(), Failure> {
+        Ok(self.producer.init_transactions(DELIVERY_TIMEOUT)?)
+    }
+
+    /// Commits a transaction with one record.
+    pub(crate) fn transact(&self, topic: &str, partition: usize) -> Result<(), Failure> {
+        self.producer.begin_transaction()?;
+        self.deliver(topic, partition, 1)?;
+        Ok(self.producer.commit_transaction(DELIVERY_TIMEOUT)?)
+    }
+
     /// Sends one empty record to every partition, and returns their offsets.
     fn reach_all(&self, partitions: u32) -> Result<Vec<(i32, i64)>, Failure> {
         for partition in 0..partitions as i32 {

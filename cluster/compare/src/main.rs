@@ -6,7 +6,7 @@ use balsa_compare::command_line::{CommandLine, Format, Hidden, Options};
 use balsa_compare::failure::Failure;
 use balsa_compare::outcome::Outcome;
 use balsa_compare::run::run;
-use balsa_compare::{instant, table};
+use balsa_compare::{instant, studies, table};
 use clap::Parser;
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -51,6 +51,8 @@ fn bound_node(listen: SocketAddr, file: &Path, partitions: usize, followers: Vec
 }
 
 fn compare(options: &Options) -> Result<ExitCode, Failure> {
+    // Before the runtime, because only threads that start later are in the private network.
+    let link = studies::link_for(options)?;
     let runtime = Runtime::new().map_err(Failure::io("start the runtime"))?;
     let mut outcome = Outcome::default();
     // On this thread, not on one of the runtime's: servers die with the thread that starts them.
@@ -58,7 +60,7 @@ fn compare(options: &Options) -> Result<ExitCode, Failure> {
         tokio::select! {
             biased;
             () = stop_asked() => Ok(true),
-            ended = run(options, &mut outcome) => ended.map(|()| false),
+            ended = run(options, link.as_ref(), &mut outcome) => ended.map(|()| false),
         }
     });
     // What still runs are clients whose servers are gone; nobody waits for them.

@@ -58,6 +58,18 @@ pub struct Reads {
     pub rounds: Vec<[f64; 2]>,
 }
 
+/// One cell in the table of a study.
+#[derive(Debug)]
+pub struct Figure {
+    pub study: &'static str,
+    /// The line, with its unit.
+    pub name: String,
+    /// A system, or a variant of the load.
+    pub column: String,
+    /// The table shows their median.
+    pub values: Vec<f64>,
+}
+
 /// All that one run has seen so far.
 #[derive(Debug, Default)]
 pub struct Outcome {
@@ -65,6 +77,7 @@ pub struct Outcome {
     pub pairings: Vec<Pairing>,
     pub failovers: Vec<Failover>,
     pub reads: Vec<Reads>,
+    pub figures: Vec<Figure>,
     /// Those that are not here, with what to do.
     pub skipped: Vec<(String, String)>,
     /// Those that did not do what they should.
@@ -116,6 +129,7 @@ impl Outcome {
             "rows": self.pairings.iter().map(pairing_json).collect::<Vec<_>>(),
             "failover": self.failovers.iter().map(failover_json).collect::<Vec<_>>(),
             "reads": self.reads.iter().map(reads_json).collect::<Vec<_>>(),
+            "figures": self.figures.iter().map(figure_json).collect::<Vec<_>>(),
             "skipped": told(&self.skipped),
             "failed": told(&self.failed),
         })
@@ -157,6 +171,13 @@ fn failover_json(failover: &Failover) -> Value {
     json!({
         "who": failover.who.key, "version": failover.who.version,
         "median_s": median(failover.seconds.iter().copied()), "seconds": failover.seconds,
+    })
+}
+
+fn figure_json(figure: &Figure) -> Value {
+    json!({
+        "study": figure.study, "name": figure.name, "column": figure.column,
+        "median": median(figure.values.iter().copied()), "values": figure.values,
     })
 }
 

@@ -13,6 +13,7 @@ use crate::outcome::{Failover, Outcome, Pairing, Round, Who};
 use crate::peers::{self, Balsa, Peer};
 use crate::reads;
 use crate::rows::{Row, ROWS};
+use crate::studies::{self, Link};
 use crate::table::grouped;
 use std::time::Duration;
 
@@ -24,12 +25,16 @@ const WARMUP_PASS: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// Only what makes any comparison impossible: no Balsa, no place for data. What befalls a peer is told in `outcome`.
-pub async fn run(options: &Options, outcome: &mut Outcome) -> Result<(), Failure> {
+pub async fn run(options: &Options, link: Option<&Link>, outcome: &mut Outcome) -> Result<(), Failure> {
     let dir = options.dir.clone().unwrap_or_else(std::env::temp_dir);
     // First, so that it goes last: what still runs when it is removed would write into it.
     let ground = Ground::new(&dir, options.keep)?;
     let mut balsa = Balsa::new(options);
     outcome.balsa_version = balsa.find()?;
+    if options.study.is_some() {
+        studies::run(options, &ground, link, outcome).await;
+        return Ok(());
+    }
     if options.reads {
         let measured = reads::measure(options, &ground, &mut balsa, outcome).await;
         balsa.stop();

@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, MutexGuard};
 
 /// Lines of a server's log that a failure shows.
 const LOG_LINES: usize = 8;
@@ -22,8 +23,16 @@ pub struct Servers {
 #[derive(Debug)]
 struct Server {
     name: String,
-    child: Child,
+    command: Command,
+    /// `None` after `kill`. The lock lets `check` take a shared reference.
+    child: Mutex<Option<Child>>,
     log: PathBuf,
+}
+
+impl Server {
+    fn child(&self) -> MutexGuard<'_, Option<Child>> {
+        self.child.lock().expect("nothing panics while it holds the lock")
+    }
 }
 
 impl Servers {
@@ -34,7 +43,7 @@ impl Servers {
     ///
     /// # Errors
     /// `Io`.
-    pub fn start(&mut self, name: &str, log: PathBuf, command: &mut Command) -> Result<(), Failure> {
+    pub fn start(&mut self, name: &str, log: PathBuf, mut command: Command) -> Result<(), Failure> {
         let out = File::create(&log).map_err(Failure::io(format!("create {}", log.display())))?;
         let err = out.try_clone().map_err(Failure::io("share a log"))?;
         command.stdin(Stdio::null()).stdout(out).stderr(err).process_group(0);
@@ -42,19 +51,30 @@ impl Servers {
         unsafe {
             command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
         }
-        let program = command.get_program().to_string_lossy().into_owned();
-        let child = command.spawn().map_err(Failure::io(format!("start {program}")))?;
-        self.running.push(Server { name: name.to_string(), child, log });
+        self.running.push(Server { name: name.to_string(), command, child: Mutex::default(), log });
+        self.restart(self.running.len() - 1, &[])
+    }
+
+    /// Kills a server if it runs, and starts it again with more arguments.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub fn restart(&mut self, at: usize, arguments: &[&str]) -> Result<(), Failure> {
+        self.kill(at);
+        let server = &mut self.running[at];
+        let program = server.command.get_program().to_string_lossy().into_owned();
+        let child = server.command.args(arguments).spawn().map_err(Failure::io(format!("start {program}")))?;
+        *server.child() = Some(child);
         Ok(())
     }
 
-    /// Fails if a server has ended, with the last it said.
+    /// Fails if a server has ended by itself, with the last it said.
     ///
     /// # Errors
     /// `Failed`.
-    pub fn check(&mut self) -> Result<(), Failure> {
-        for server in &mut self.running {
-            if let Ok(Some(status)) = server.child.try_wait() {
+    pub fn check(&self) -> Result<(), Failure> {
+        for server in &self.running {
+            if let Some(Ok(Some(status))) = server.child().as_mut().map(Child::try_wait) {
                 let (name, said) = (&server.name, last_lines(&server.log));
                 return Err(Failure::Failed(format!("{name} ended with {status}; it said last:\n{said}")));
             }
@@ -70,16 +90,22 @@ impl Servers {
         Failure::Failed(format!("{text}\n{}", said.join("\n")))
     }
 
+    /// The process ids of the servers that run now.
+    pub fn pids(&self) -> Vec<u32> {
+        self.running.iter().filter_map(|server| server.child().as_ref().map(Child::id)).collect()
+    }
+
     /// A probe of the servers that run now.
     pub fn probe(&self) -> Probe {
-        Probe::new(self.running.iter().map(|server| server.child.id()).collect())
+        Probe::new(self.pids())
     }
 
     /// Kills one server, as `kill -9` does, and waits until it is gone.
     pub fn kill(&mut self, at: usize) {
-        let server = &mut self.running[at];
-        let _ = server.child.kill();
-        let _ = server.child.wait();
+        if let Some(mut child) = self.running[at].child().take() {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
     }
 
     /// Kills all: their data is removed anyway.

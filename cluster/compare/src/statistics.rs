@@ -1,4 +1,4 @@
-//! Medians and ratios.
+//! Medians, quantiles and ratios.
 
 /// The middle value, or the mean of the two in the middle; nothing of nothing.
 pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
@@ -10,6 +10,13 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
         count if count % 2 == 1 => Some(values[middle]),
         _ => Some((values[middle - 1] + values[middle]) / 2.0),
     }
+}
+
+/// The least value that this share of the values does not exceed; nothing of nothing.
+pub fn quantile(values: &[f64], share: f64) -> Option<f64> {
+    let mut values = values.to_vec();
+    values.sort_by(f64::total_cmp);
+    values.get(((share * values.len() as f64).ceil() as usize).saturating_sub(1)).copied()
 }
 
 /// How one column of figures relates to another, round by round.
@@ -39,6 +46,14 @@ mod tests {
         assert_eq!(median([3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median([4.0, 1.0, 2.0, 3.0]), Some(2.5));
         assert_eq!(median([]), None);
+    }
+
+    #[test]
+    fn a_quantile_is_one_of_the_values() {
+        let values = Vec::from_iter((1..=200).rev().map(f64::from));
+        assert_eq!(quantile(&values, 0.99), Some(198.0));
+        assert_eq!(quantile(&values[..3], 0.99), Some(200.0));
+        assert_eq!(quantile(&[], 0.99), None);
     }
 
     #[test]

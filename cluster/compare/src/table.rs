@@ -1,9 +1,10 @@
 //! The outcome as a table for people.
 
 use crate::load::{Latency, Measured};
-use crate::outcome::{medians, Failover, Outcome, Pairing, Reads};
+use crate::outcome::{medians, Failover, Figure, Outcome, Pairing, Reads};
 use crate::rows::{Row, ROWS};
 use crate::statistics::{median, ratio, Ratio};
+use std::collections::BTreeSet;
 
 const HEADS: [&str; 12] = [
     "",
@@ -35,6 +36,9 @@ pub fn text(outcome: &Outcome) -> String {
     }
     if !outcome.reads.is_empty() {
         text += &format!("reads: one consumer, from the disk\n{}\n", lines(&reads_cells(&outcome.reads)));
+    }
+    for figures in outcome.figures.chunk_by(|one, next| one.study == next.study) {
+        text += &format!("{}\n{}\n", figures[0].study, lines(&study_cells(figures)));
     }
     for (who, why) in &outcome.skipped {
         text += &format!("skipped: {who}: {why}\n");
@@ -90,6 +94,40 @@ fn reads_cells(reads: &[Reads]) -> Vec<Vec<String>> {
         );
     }
     cells
+}
+
+/// Lines and columns are in the order of their first figure. Two columns also get their ratio.
+fn study_cells(figures: &[Figure]) -> Vec<Vec<String>> {
+    let columns = distinct(figures.iter().map(|figure| &figure.column));
+    let mut cells = vec![[vec![String::new()], columns.clone()].concat()];
+    if let [first, second] = &columns[..] {
+        cells[0].push(format!("{first}/{second}"));
+    }
+    for name in distinct(figures.iter().map(|figure| &figure.name)) {
+        let cell = |column: &String| figures.iter().find(|figure| figure.name == name && figure.column == *column);
+        let medians = Vec::from_iter(columns.iter().map(|column| median(cell(column)?.values.iter().copied())));
+        let mut line = vec![name];
+        line.extend(medians.iter().map(|median| median.map(rounded).unwrap_or_default()));
+        if let [Some(first), Some(second)] = medians[..] {
+            line.push(times(first / second));
+        }
+        cells.push(line);
+    }
+    cells
+}
+
+fn distinct<'a>(all: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    all.filter(|one| seen.insert(*one)).cloned().collect()
+}
+
+/// A figure of any size, to about three digits or more.
+pub fn rounded(figure: f64) -> String {
+    if figure.is_finite() && figure >= 100.0 {
+        grouped(figure)
+    } else {
+        times(figure)
+    }
 }
 
 fn figures(measured: &Measured) -> Vec<String> {
@@ -167,6 +205,10 @@ mod tests {
         }
     }
 
+    fn figure(name: &str, column: &str, values: &[f64]) -> Figure {
+        Figure { study: "queues", name: name.to_string(), column: column.to_string(), values: values.to_vec() }
+    }
+
     fn outcome() -> Outcome {
         let who = |key, title, version: &str, syncs| Who { key, title, version: version.to_string(), syncs };
         let round = |balsa, peer| Round { balsa: measured(balsa, 2.0), peer: measured(peer, 8.0) };
@@ -180,6 +222,11 @@ mod tests {
             ],
             failovers: vec![Failover { who: who("etcd", "etcd", "3.4.23", true), seconds: vec![1.5, 1.25, 2.0] }],
             reads: vec![Reads { record_bytes: 100, rounds: vec![[2e9, 9e8], [2.5e9, 1.2e9], [2.2e9, 9e8]] }],
+            figures: vec![
+                figure("accepts/s", "Balsa", &[9_000.0, 3_000.0, 4_000.0]),
+                figure("idle CPU, %", "Balsa", &[2.5]),
+                figure("accepts/s", "Kafka", &[80.0]),
+            ],
             skipped: vec![("the other Balsa".to_string(), "name its binary with --other-balsa".to_string())],
             failed: vec![],
         }
@@ -201,6 +248,11 @@ failover: kill -9 of the leader, to the next acknowledged append
 reads: one consumer, from the disk
                  disk GB/s  Balsa GB/s  Balsa/disk  rounds
   100 B records       2.20        0.90        0.41       3
+
+queues
+               Balsa  Kafka  Balsa/Kafka
+  accepts/s    4,000   80.0         50.0
+  idle CPU, %   2.50
 
 skipped: the other Balsa: name its binary with --other-balsa
 ";

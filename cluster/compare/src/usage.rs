@@ -1,5 +1,6 @@
-//! What a load costs, as `/proc` counts it: the servers' CPU time and disk writes, and the client's CPU time.
+//! What a load costs, as `/proc` counts it: the servers' CPU time, memory and disk writes, and the client's CPU time.
 
+use crate::failure::Failure;
 use std::fs;
 use std::time::Duration;
 
@@ -48,6 +49,42 @@ impl Probe {
             client_cpu: cpu_time(&self.clients),
         }
     }
+
+    /// The share of one core that the servers use together, from now on for this long.
+    pub async fn cores_during(&self, length: Duration) -> f64 {
+        let before = self.read();
+        tokio::time::sleep(length).await;
+        self.read().since(before).server_cpu.div_duration_f64(length)
+    }
+
+    /// The resident memory of each server.
+    ///
+    /// # Errors
+    /// `Failed` if one has exited.
+    pub fn resident_mib(&self) -> Result<Vec<f64>, Failure> {
+        self.servers.iter().map(|pid| memory_mib(*pid, "VmRSS:")).collect()
+    }
+
+    /// The highest resident memory of any server, with mapped files, since its start or `reset_peak`.
+    ///
+    /// # Errors
+    /// `Failed` if one has exited.
+    pub fn peak_mib(&self) -> Result<f64, Failure> {
+        self.servers.iter().try_fold(0.0, |peak, pid| Ok(memory_mib(*pid, "VmHWM:")?.max(peak)))
+    }
+
+    /// # Errors
+    /// `Io`.
+    pub fn reset_peak(&self) -> Result<(), Failure> {
+        let reset = |pid| fs::write(format!("/proc/{pid}/clear_refs"), "5");
+        self.servers.iter().try_for_each(reset).map_err(Failure::io("reset a server's peak memory"))
+    }
+}
+
+fn memory_mib(pid: u32, field: &str) -> Result<f64, Failure> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB")?.trim().parse::<f64>().ok());
+    kib.map(|kib| kib / 1024.0).ok_or_else(|| Failure::Failed(format!("the server with pid {pid} has exited")))
 }
 
 fn cpu_time(pids: &[u32]) -> Duration {

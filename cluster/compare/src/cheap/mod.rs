@@ -3,11 +3,11 @@
 //! They encode their requests before the measurement, and read only enough of a response to know that it succeeded.
 //! They never retry during a measurement: any error fails the row.
 
-mod batches;
+pub(crate) mod batches;
 pub mod calls;
 mod grpc;
 pub mod producer;
-mod requests;
+pub(crate) mod requests;
 mod watchers;
 
 use crate::failure::Failure;

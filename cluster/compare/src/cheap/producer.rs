@@ -48,13 +48,13 @@ pub async fn load(target: Target, keyed: bool, load: &Load, timing: Timing, prob
     .await
 }
 
-struct Leader {
-    socket: TcpStream,
-    partitions: Vec<usize>,
+pub(crate) struct Leader {
+    pub socket: TcpStream,
+    pub partitions: Vec<usize>,
 }
 
 /// Retries, because Metadata can name the leader of a new partition before that accepts records.
-async fn connect_when_ready(target: &Target, keyed: bool) -> Result<Vec<Leader>, Failure> {
+pub(crate) async fn connect_when_ready(target: &Target, keyed: bool) -> Result<Vec<Leader>, Failure> {
     let deadline = tokio::time::Instant::now() + DELIVERY_TIMEOUT;
     loop {
         let attempt = tokio::time::timeout_at(deadline, connect(target, keyed)).await;
@@ -132,7 +132,7 @@ async fn open(address: &str) -> Result<TcpStream, Failure> {
     Ok(socket)
 }
 
-async fn exchange(socket: &mut TcpStream, mut request: impl Buf) -> Result<Vec<u8>, Failure> {
+pub(crate) async fn exchange(socket: &mut TcpStream, mut request: impl Buf) -> Result<Vec<u8>, Failure> {
     socket.write_all_buf(&mut request).await.map_err(Failure::io("send a Kafka request"))?;
     receive(socket).await
 }

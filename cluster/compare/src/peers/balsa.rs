@@ -3,11 +3,12 @@
 //! Each load gets a topic of its own, which is deleted afterwards. librdkafka's loads share one, as on Kafka.
 
 use super::kafka::Programs;
-use super::{until_ready, version_of, Peer, NODES};
+use super::{until_ready, version_of, Cluster, Hosts, Peer, Setup, NODES};
 use crate::by_key::{self, Store};
+use crate::child;
 use crate::command_line::Options;
 use crate::failure::{make_dir, write_file, Failure};
-use crate::ground::{find_program, free_ports, Ground};
+use crate::ground::{files_below, find_program, free_ports, Ground};
 use crate::keys::{self, channel_to, leader_of, Numbers};
 use crate::leaders::until_spread;
 use crate::librdkafka::{self, Clients};
@@ -20,7 +21,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
 
@@ -45,6 +46,7 @@ pub struct Balsa {
     all_nodes: bool,
     partitions: u32,
     index: bool,
+    setup: Setup,
     clients: Vec<String>,
     topics: usize,
     keys: Numbers,
@@ -66,6 +68,7 @@ impl Balsa {
             all_nodes: options.all_nodes,
             partitions: options.partitions,
             index: options.index,
+            setup: Setup { hosts: Hosts::Separate, ..Setup::default() },
             clients: Vec::new(),
             topics: 0,
             keys: Numbers::default(),
@@ -111,7 +114,7 @@ impl Balsa {
         let bench = bench.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(Failure::io("run balsa"))?;
         let probe = self.servers.probe().with_client(bench.id());
         let (output, usage) = tokio::join!(bench.wait_with_output(), Window::begin(timing).usage(probe));
-        let said = printed(output)?;
+        let said = child::printed("balsa", output)?;
         let bench: Value = serde_json::from_str(&said).map_err(|error| Failure::of("balsa bench", error))?;
         let figure = |name: &str| {
             let figure = bench[name].as_f64();
@@ -131,13 +134,13 @@ impl Balsa {
 
     async fn until_spread(&mut self, topic: &str) -> Result<(), Failure> {
         let (title, servers) = (self.title(), self.clients.join(","));
-        until_spread(&mut self.servers, title, self.partitions, || leaders(&self.program, &servers, topic)).await
+        until_spread(&self.servers, title, self.partitions, || leaders(&self.program, &servers, topic)).await
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).args(["--servers", &self.clients.join(",")]);
-        command.stdin(Stdio::null()).kill_on_drop(true);
+        command.envs(self.setup.environment.clone()).stdin(Stdio::null()).kill_on_drop(true);
         command
     }
 
@@ -157,6 +160,53 @@ impl Balsa {
 }
 
 impl Balsa {
+    /// One of its commands for this cluster, with JSON output. The line is split at spaces.
+    pub fn cli(&self, line: &str) -> Command {
+        self.command(&Vec::from_iter(line.split_whitespace().chain(["-o", "json"])))
+    }
+
+    /// Runs `cli`, and returns the first object that it prints, or null.
+    ///
+    /// # Errors
+    /// What the command says.
+    pub async fn call(&self, line: &str) -> Result<Value, Failure> {
+        child::json(&child::output(&mut self.cli(line)).await?)
+    }
+
+    /// Restores a backup as a cluster of one node, which `start_restored` then starts.
+    ///
+    /// # Errors
+    /// What `balsa restore` says.
+    pub async fn restore(&mut self, ground: &Ground, backup: &Path) -> Result<(), Failure> {
+        self.dir = ground.cluster(self.key())?;
+        let port = free_ports(1)?[0];
+        self.clients = vec![Hosts::Shared.client(0, &[port])];
+        let mut restore = self.cli(&format!("restore --nodes 1 --port {port}"));
+        child::output(restore.arg(backup).arg("--dir").arg(&self.dir)).await.map(|_| ())
+    }
+
+    /// Returns before the node serves.
+    ///
+    /// # Errors
+    /// `Io`; `Failed` if nothing was restored.
+    pub fn start_restored(&mut self) -> Result<(), Failure> {
+        // A restore renumbers the nodes.
+        let file = files_below(&self.dir, "toml").into_iter().find(|file| file.ends_with("node.toml"));
+        self.start_node("the restored node", &file.ok_or_else(|| Failure::of("balsa restore", "no node.toml"))?)
+    }
+
+    fn start_node(&mut self, name: &str, configuration: &Path) -> Result<(), Failure> {
+        let mut start = std::process::Command::new(&self.program);
+        start.args(["start", "--config"]).arg(configuration).args(&self.setup.arguments);
+        start.envs(self.setup.environment.clone());
+        self.servers.start(name, configuration.with_file_name("log"), start)
+    }
+
+    /// A node's data directory.
+    pub fn data(&self, at: usize) -> PathBuf {
+        self.dir.join(format!("node{}/data", at + 1))
+    }
+
     /// Appends batches to a topic for so many seconds.
     ///
     /// # Errors
@@ -172,10 +222,8 @@ impl Balsa {
     ///
     /// # Errors
     /// What `balsa bench` says.
-    pub async fn read(&mut self, topic: &str) -> Result<f64, Failure> {
-        let said = answer(self.command(&["bench", "read", "--topic", topic, "-o", "json"])).await?;
-        let bench: Value = serde_json::from_str(&said).map_err(|error| Failure::of("balsa bench", error))?;
-        bench["bytes_per_s"].as_f64().ok_or_else(|| Failure::Failed(format!("balsa bench told no bytes but {said}")))
+    pub async fn read(&self, topic: &str) -> Result<f64, Failure> {
+        child::number(&self.call(&format!("bench read --topic {topic}")).await?["bytes_per_s"])
     }
 
     /// The segments of the partition that holds the most, in order, as each node has them.
@@ -183,9 +231,9 @@ impl Balsa {
     /// # Errors
     /// `Io`.
     pub fn largest_logs(&self) -> Result<Vec<Vec<PathBuf>>, Failure> {
-        let of_node = |node: usize| -> io::Result<Vec<PathBuf>> {
+        let of_node = |at: usize| -> io::Result<Vec<PathBuf>> {
             let (mut largest, mut most) = (Vec::new(), 0);
-            for group in fs::read_dir(self.dir.join(format!("node{node}/data/groups")))? {
+            for group in fs::read_dir(self.data(at).join("groups"))? {
                 let (mut segments, mut bytes) = (Vec::new(), 0);
                 for file in fs::read_dir(group?.path())? {
                     let file = file?;
@@ -201,7 +249,21 @@ impl Balsa {
             }
             Ok(largest)
         };
-        (1..=NODES).map(of_node).collect::<io::Result<_>>().map_err(Failure::io("look for segments"))
+        (0..NODES).map(of_node).collect::<io::Result<_>>().map_err(Failure::io("look for segments"))
+    }
+}
+
+impl Cluster for Balsa {
+    fn set_up(&mut self, setup: Setup) {
+        self.setup = setup;
+    }
+
+    fn clients(&self) -> &[String] {
+        &self.clients
+    }
+
+    fn processes(&self) -> &Servers {
+        &self.servers
     }
 }
 
@@ -242,26 +304,18 @@ impl Peer for Balsa {
         let dir = ground.cluster(self.key())?;
         self.has_librdkafka_topic = false;
         self.dir.clone_from(&dir);
-        let ports = free_ports(2 * NODES)?;
-        let (clients, peers) = ports.split_at(NODES);
-        self.clients = clients.iter().enumerate().map(|(at, port)| address(at, *port)).collect();
-        for at in 0..NODES {
-            let node = make_dir(dir.join(format!("node{}", at + 1)))?;
-            write_file(&node.join("node.toml"), &configuration(at, clients, peers))?;
-            let mut start = std::process::Command::new(&self.program);
-            start.args(["start", "--config"]).arg(node.join("node.toml"));
-            self.servers.start(&format!("Balsa {}", at + 1), node.join("log"), &mut start)?;
+        let ports = free_ports(2 * self.setup.nodes)?;
+        let (clients, peers) = ports.split_at(self.setup.nodes);
+        self.clients = (0..self.setup.nodes).map(|at| self.setup.hosts.client(at, clients)).collect();
+        for at in 0..self.setup.nodes {
+            let file = make_dir(dir.join(format!("node{}", at + 1)))?.join("node.toml");
+            write_file(&file, &configuration(self.setup.hosts, at, clients, peers))?;
+            self.start_node(&format!("Balsa {}", at + 1), &file)?;
         }
-        let (program, servers) = (self.program.clone(), self.clients.join(","));
-        until_ready(&mut self.servers, READY_TIMEOUT, || {
-            let mut create = Command::new(&program);
-            create.args(["topic", "create", ATTEMPTS, "--servers", &servers]).stdin(Stdio::null()).kill_on_drop(true);
-            answer(create)
-        })
-        .await?;
+        until_ready(&self.servers, READY_TIMEOUT, || answer(self.command(&["topic", "create", ATTEMPTS]))).await?;
         // A load that talks to one node does not try another.
         for server in &self.clients {
-            until_ready(&mut self.servers, READY_TIMEOUT, || leaders(&program, server, ATTEMPTS)).await?;
+            until_ready(&self.servers, READY_TIMEOUT, || leaders(&self.program, server, ATTEMPTS)).await?;
         }
         Ok(())
     }
@@ -270,7 +324,7 @@ impl Peer for Balsa {
         if matches!(load.mode, Mode::Keys | Mode::Watched) {
             let urls: Vec<String> = self.clients.iter().map(|address| format!("http://{address}")).collect();
             let channels = urls.iter().map(|url| channel_to(url)).collect::<Result<Vec<_>, _>>()?;
-            let leader = &urls[until_ready(&mut self.servers, READY_TIMEOUT, || leader_of(&channels)).await?];
+            let leader = &urls[until_ready(&self.servers, READY_TIMEOUT, || leader_of(&channels)).await?];
             return keys::load(leader, self.connections, &self.keys, load, timing, self.servers.probe()).await;
         }
         if let Mode::Librdkafka(traffic) = load.mode {
@@ -333,28 +387,18 @@ async fn leaders(program: &Path, servers: &str, topic: &str) -> Result<Vec<i64>,
 
 /// What the program prints.
 async fn answer(mut command: Command) -> Result<String, Failure> {
-    printed(command.output().await)
+    child::output(&mut command).await
 }
 
-fn printed(output: io::Result<Output>) -> Result<String, Failure> {
-    let output = output.map_err(Failure::io("run balsa"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    Err(Failure::of("balsa", String::from_utf8_lossy(&output.stderr).trim()))
-}
-
-/// Each node has its own loopback host, because Balsa puts all leaders of one host on one node.
-fn address(at: usize, port: u16) -> String {
-    format!("127.0.0.{}:{port}", at + 1)
-}
-
-fn configuration(at: usize, clients: &[u16], peers: &[u16]) -> String {
+fn configuration(hosts: Hosts, at: usize, clients: &[u16], peers: &[u16]) -> String {
     let mut text = format!("node_id = {}\ndata_dir = \"data\"\n", at + 1);
-    let _ =
-        writeln!(text, "[listen]\nclient = \"{}\"\npeer = \"{}\"", address(at, clients[at]), address(at, peers[at]));
-    for node in 0..NODES {
-        let (client, peer) = (address(node, clients[node]), address(node, peers[node]));
+    if hosts.is_private() {
+        text += "insecure_beyond_loopback = true\n";
+    }
+    let (client, peer) = (hosts.listener(at, clients), hosts.listener(at, peers));
+    let _ = writeln!(text, "[listen]\nclient = \"{client}\"\npeer = \"{peer}\"");
+    for node in 0..clients.len() {
+        let (client, peer) = (hosts.client(node, clients), hosts.peer(node, peers));
         let _ = writeln!(text, "[[nodes]]\nid = {}\nclient = \"{client}\"\npeer = \"{peer}\"", node + 1);
     }
     text

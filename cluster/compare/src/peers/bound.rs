@@ -55,11 +55,11 @@ impl Peer for Bound {
                 node.args(["--followers", &addresses[1].to_string(), &addresses[2].to_string()]);
             }
             let name = format!("{}, node {}", self.title(), number + 1);
-            self.servers.start(&name, dir.join(format!("node{}.log", number + 1)), &mut node)?;
+            self.servers.start(&name, dir.join(format!("node{}.log", number + 1)), node)?;
         }
         self.first = addresses[0];
         let first = self.first;
-        until_ready(&mut self.servers, READY_TIMEOUT, || append_one(first)).await
+        until_ready(&self.servers, READY_TIMEOUT, || append_one(first)).await
     }
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {

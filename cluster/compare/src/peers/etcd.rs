@@ -3,8 +3,9 @@
 //! Durable as it comes: its write-ahead log is synced before an entry is acknowledged. All connections go to the
 //! leader, which saves etcd the forwarding.
 
-use super::{until_ready, version_of, Peer, NODES};
+use super::{until_ready, version_of, Cluster, Peer, Setup};
 use crate::by_key::{self, Store};
+use crate::child;
 use crate::command_line::Options;
 use crate::failure::Failure;
 use crate::ground::{find_program, free_ports, Ground};
@@ -13,7 +14,7 @@ use crate::lanes::Lane;
 use crate::load::{Load, Measured, Mode, Timing};
 use crate::servers::Servers;
 use async_trait::async_trait;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -29,6 +30,8 @@ pub struct Etcd {
     program: PathBuf,
     connections: usize,
     all_nodes: bool,
+    setup: Setup,
+    dir: PathBuf,
     clients: Vec<String>,
     keys: Numbers,
     /// For single attempts, by node.
@@ -43,11 +46,81 @@ impl Etcd {
             program: PathBuf::new(),
             connections: options.connections as usize,
             all_nodes: options.all_nodes,
+            setup: Setup::default(),
+            dir: PathBuf::new(),
             clients: Vec::new(),
             keys: Numbers::default(),
             channels: Vec::new(),
             servers: Servers::default(),
         }
+    }
+
+    /// Starts the cluster, empty or with the keys of a file from `etcdctl snapshot save`.
+    ///
+    /// # Errors
+    /// What its servers or `etcdutl` say.
+    pub async fn start_from(&mut self, ground: &Ground, snapshot: Option<&Path>) -> Result<(), Failure> {
+        self.dir = ground.cluster(self.key())?;
+        let Setup { nodes, hosts, .. } = self.setup;
+        let ports = free_ports(2 * nodes)?;
+        let (clients, peers) = ports.split_at(nodes);
+        self.clients = (0..nodes).map(|at| hosts.client(at, clients)).collect();
+        let members = Vec::from_iter((0..nodes).map(|at| format!("n{at}={}", url(&hosts.peer(at, peers)))));
+        for at in 0..nodes {
+            let member = [
+                format!("--name=n{at}"),
+                format!("--data-dir={}", self.data(at).display()),
+                format!("--initial-cluster={}", members.join(",")),
+                format!("--initial-advertise-peer-urls={}", url(&hosts.peer(at, peers))),
+            ];
+            if let Some(snapshot) = snapshot {
+                let mut restore = child::command(self.tool("etcdutl")?, "snapshot restore");
+                child::output(restore.arg(snapshot).args(&member)).await?;
+            }
+            let mut node = Command::new(&self.program);
+            node.args(member).args(["--initial-cluster-state", "new"]);
+            node.args(["--listen-client-urls", &url(&hosts.listener(at, clients))]);
+            node.args(["--advertise-client-urls", &url(&self.clients[at])]);
+            node.args(["--listen-peer-urls", &url(&hosts.listener(at, peers))]);
+            node.args(["--max-txn-ops", TXN_OPS_MAX, "--quota-backend-bytes", QUOTA_BYTES]);
+            node.args(["--logger", "zap", "--log-level", "warn"]).args(&self.setup.arguments);
+            self.servers.start(&format!("etcd {}", at + 1), self.dir.join(format!("n{at}.log")), node)?;
+        }
+        self.channels = self.clients.iter().map(|address| channel_to(&url(address))).collect::<Result<_, _>>()?;
+        until_ready(&self.servers, READY_TIMEOUT, || leader_of(&self.channels)).await?;
+        Ok(())
+    }
+
+    /// `etcdctl` or `etcdutl`, from the directory of etcd or else from PATH.
+    ///
+    /// # Errors
+    /// `Absent`.
+    pub fn tool(&self, name: &str) -> Result<PathBuf, Failure> {
+        let beside = Some(self.program.with_file_name(name)).filter(|path| path.is_file());
+        find_program(beside.as_deref(), name, "run tests/etcd/install, and name its etcd with --etcd")
+    }
+
+    /// A member's data directory.
+    pub fn data(&self, at: usize) -> PathBuf {
+        self.dir.join(format!("n{at}"))
+    }
+}
+
+fn url(address: &str) -> String {
+    format!("http://{address}")
+}
+
+impl Cluster for Etcd {
+    fn set_up(&mut self, setup: Setup) {
+        self.setup = setup;
+    }
+
+    fn clients(&self) -> &[String] {
+        &self.clients
+    }
+
+    fn processes(&self) -> &Servers {
+        &self.servers
     }
 }
 
@@ -72,34 +145,16 @@ impl Peer for Etcd {
     }
 
     async fn start(&mut self, ground: &Ground) -> Result<(), Failure> {
-        let dir = ground.cluster(self.key())?;
-        let ports = free_ports(2 * NODES)?;
-        let urls: Vec<String> = ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
-        let (clients, peers) = urls.split_at(NODES);
-        let members: Vec<String> = peers.iter().enumerate().map(|(at, url)| format!("n{at}={url}")).collect();
-        for at in 0..NODES {
-            let mut node = Command::new(&self.program);
-            node.args(["--name", &format!("n{at}"), "--data-dir"]).arg(dir.join(format!("n{at}")));
-            node.args(["--listen-client-urls", &clients[at], "--advertise-client-urls", &clients[at]]);
-            node.args(["--listen-peer-urls", &peers[at], "--initial-advertise-peer-urls", &peers[at]]);
-            node.args(["--initial-cluster", &members.join(","), "--initial-cluster-state", "new"]);
-            node.args(["--max-txn-ops", TXN_OPS_MAX, "--quota-backend-bytes", QUOTA_BYTES]);
-            node.args(["--logger", "zap", "--log-level", "warn"]);
-            self.servers.start(&format!("etcd {}", at + 1), dir.join(format!("n{at}.log")), &mut node)?;
-        }
-        self.clients = clients.to_vec();
-        self.channels = self.clients.iter().map(|url| channel_to(url)).collect::<Result<_, _>>()?;
-        let channels = &self.channels;
-        until_ready(&mut self.servers, READY_TIMEOUT, || leader_of(channels)).await?;
-        Ok(())
+        self.start_from(ground, None).await
     }
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {
-        let url = &self.clients[leader_of(&self.channels).await?];
+        let urls = Vec::from_iter(self.clients.iter().map(|address| url(address)));
+        let url = &urls[leader_of(&self.channels).await?];
         let probe = self.servers.probe();
         match load.mode {
             Mode::Swap | Mode::Lookup => {
-                let urls = if self.all_nodes { &self.clients[..] } else { std::slice::from_ref(url) };
+                let urls = if self.all_nodes { &urls[..] } else { std::slice::from_ref(url) };
                 by_key::load(urls, Store::Etcd, self.connections, &self.keys, load, timing, probe).await
             }
             _ => keys::load(url, self.connections, &self.keys, load, timing, probe).await,

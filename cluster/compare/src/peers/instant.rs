@@ -78,8 +78,8 @@ impl Peer for Instant {
         let mut server = Command::new(&self.program);
         server.args(["instant-server", "--grpc", &addresses[0], "--brokers", &self.brokers]);
         server.args(["--partitions", &self.partitions.to_string()]);
-        self.servers.start(self.title(), log, &mut server)?;
-        until_ready(&mut self.servers, READY_TIMEOUT, || put_one(&self.url, &self.keys)).await
+        self.servers.start(self.title(), log, server)?;
+        until_ready(&self.servers, READY_TIMEOUT, || put_one(&self.url, &self.keys)).await
     }
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {

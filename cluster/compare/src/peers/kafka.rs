@@ -2,7 +2,8 @@
 //! `ConsumerPerformance`, which load Balsa in the same rows. So both have the same clients, with their defaults: but for
 //! rows that say otherwise batches of 16 KiB, `acks=all`, idempotence. Other rows load both with `librdkafka`.
 
-use super::{until_ready, Peer, NODES};
+use super::{until_ready, Cluster, Peer, Setup, NODES};
+use crate::child;
 use crate::command_line::Options;
 use crate::failure::{make_dir, write_file, Failure};
 use crate::ground::{find_program, free_ports, Ground};
@@ -14,7 +15,6 @@ use crate::usage::Probe;
 use async_trait::async_trait;
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
 
@@ -71,14 +71,7 @@ impl Programs {
     }
 
     async fn run(&self, words: &[&str]) -> Result<String, Failure> {
-        let mut command = Command::from(self.command("-Xmx512m", words));
-        command.stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(Failure::io("run a program of Kafka's"))?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        match output.status.success() {
-            true => Ok(said),
-            false => Err(Failure::of("Kafka's program", said + &String::from_utf8_lossy(&output.stderr))),
-        }
+        child::output(&mut Command::from(self.command("-Xmx512m", words))).await
     }
 
     /// Has the producer load a topic for about as long as is to be measured, or the consumer read what one left there.
@@ -163,7 +156,8 @@ fn fetched(said: &str) -> Option<f64> {
 pub struct Kafka {
     programs: Programs,
     syncing: Syncing,
-    ports: Vec<u16>,
+    setup: Setup,
+    clients: Vec<String>,
     topics: usize,
     librdkafka: Clients,
     has_librdkafka_topic: bool,
@@ -177,7 +171,8 @@ impl Kafka {
         Kafka {
             programs,
             syncing,
-            ports: Vec::new(),
+            setup: Setup::default(),
+            clients: Vec::new(),
             topics: 0,
             librdkafka: Clients::new(options),
             has_librdkafka_topic: false,
@@ -186,19 +181,42 @@ impl Kafka {
         }
     }
 
-    fn configuration(&self, at: usize, data: &str) -> String {
-        let (client, controller) = (self.ports[at], self.ports[NODES + at]);
-        let voters: Vec<String> =
-            (0..NODES).map(|node| format!("{}@127.0.0.1:{}", node + 1, self.ports[NODES + node])).collect();
+    fn configuration(&self, at: usize, ports: &[u16], data: &str) -> String {
+        let hosts = self.setup.hosts;
+        let [clients, controllers, peers] = [0, 1, 2].map(|part| &ports[part * NODES..]);
+        let voters = Vec::from_iter((0..NODES).map(|at| format!("{}@{}", at + 1, hosts.listener(at, controllers))));
         let mut text = format!("process.roles=broker,controller\nnode.id={}\nlog.dirs={data}\n", at + 1);
         let _ = writeln!(text, "controller.quorum.voters={}", voters.join(","));
-        let _ = writeln!(text, "listeners=PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}");
-        let _ = writeln!(text, "advertised.listeners=PLAINTEXT://127.0.0.1:{client}");
+        let mut listeners =
+            format!("PLAINTEXT://{},CONTROLLER://{}", hosts.listener(at, clients), hosts.listener(at, controllers));
+        let mut advertised = format!("PLAINTEXT://{}", self.clients[at]);
+        // Brokers need their own listener if they reach each other at another address than clients do.
+        if hosts.client(at, peers) != hosts.peer(at, peers) {
+            let _ = write!(listeners, ",PEER://{}", hosts.listener(at, peers));
+            let _ = write!(advertised, ",PEER://{}", hosts.peer(at, peers));
+            text += "inter.broker.listener.name=PEER\n";
+            text += "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,PEER:PLAINTEXT,CONTROLLER:PLAINTEXT\n";
+        }
+        let _ = writeln!(text, "listeners={listeners}\nadvertised.listeners={advertised}");
         text += "controller.listener.names=CONTROLLER\ndefault.replication.factor=3\nmin.insync.replicas=2\n";
         if self.syncing == Syncing::Always {
             text += "log.flush.interval.messages=1\n";
         }
-        text
+        text + self.setup.properties
+    }
+}
+
+impl Cluster for Kafka {
+    fn set_up(&mut self, setup: Setup) {
+        self.setup = setup;
+    }
+
+    fn clients(&self) -> &[String] {
+        &self.clients
+    }
+
+    fn processes(&self) -> &Servers {
+        &self.servers
     }
 }
 
@@ -230,32 +248,34 @@ impl Peer for Kafka {
     async fn start(&mut self, ground: &Ground) -> Result<(), Failure> {
         let dir = ground.cluster(self.key())?;
         self.has_librdkafka_topic = false;
-        self.ports = free_ports(2 * NODES)?;
+        let ports = free_ports(3 * NODES)?;
+        self.clients = (0..NODES).map(|at| self.setup.hosts.client(at, &ports)).collect();
         for at in 0..NODES {
             let data = make_dir(dir.join(format!("n{at}")))?;
             let file = dir.join(format!("n{at}.properties"));
-            write_file(&file, &self.configuration(at, &data.to_string_lossy()))?;
+            write_file(&file, &self.configuration(at, &ports, &data.to_string_lossy()))?;
             let file = file.to_string_lossy();
             let format = ["kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER, "--config", &file];
             self.programs.run(&format).await?;
-            let mut node = self.programs.command("-Xmx512m", &["kafka.Kafka", &file]);
-            self.servers.start(&format!("Kafka {}", at + 1), dir.join(format!("n{at}.log")), &mut node)?;
+            let mut node = self.programs.command("-Xmx512m", &[]);
+            node.args(&self.setup.arguments).args(["kafka.Kafka", &file]);
+            self.servers.start(&format!("Kafka {}", at + 1), dir.join(format!("n{at}.log")), node)?;
         }
-        let (programs, address) = (self.programs.clone(), self.address());
-        until_ready(&mut self.servers, READY_TIMEOUT, || create(&programs, &address, "ready", 1)).await
+        let (programs, address) = (self.programs.clone(), self.addresses());
+        until_ready(&self.servers, READY_TIMEOUT, || create(&programs, &address, "ready", 1)).await
     }
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {
         if let Mode::Librdkafka(traffic) = load.mode {
             if !self.has_librdkafka_topic {
-                create(&self.programs, &self.address(), librdkafka::TOPIC, self.partitions).await?;
+                create(&self.programs, &self.addresses(), librdkafka::TOPIC, self.partitions).await?;
                 self.has_librdkafka_topic = true;
             }
             self.until_spread(librdkafka::TOPIC).await?;
-            return self.librdkafka.load(&self.address(), load, traffic, timing, self.servers.probe()).await;
+            return self.librdkafka.load(&self.addresses(), load, traffic, timing, self.servers.probe()).await;
         }
         self.topics += 1;
-        let (topic, address) = (format!("compare-{}", self.topics), self.address());
+        let (topic, address) = (format!("compare-{}", self.topics), self.addresses());
         create(&self.programs, &address, &topic, self.partitions).await?;
         self.until_spread(&topic).await?;
         let measured = self.programs.load(&address, &topic, load, timing, self.servers.probe()).await;
@@ -271,14 +291,9 @@ impl Peer for Kafka {
 
 impl Kafka {
     async fn until_spread(&mut self, topic: &str) -> Result<(), Failure> {
-        let (title, address) = (self.title(), self.address());
+        let (title, address) = (self.title(), self.addresses());
         let leaders = || librdkafka::leaders(address.clone(), topic.to_string());
-        until_spread(&mut self.servers, title, self.partitions, leaders).await
-    }
-
-    fn address(&self) -> String {
-        let ports = self.ports[..NODES].iter();
-        ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+        until_spread(&self.servers, title, self.partitions, leaders).await
     }
 }
 

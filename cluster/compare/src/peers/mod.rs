@@ -5,10 +5,14 @@ mod bound;
 mod etcd;
 mod instant;
 mod kafka;
+mod setup;
 
 pub use balsa::Balsa;
 pub use bound::Bound;
+pub use etcd::Etcd;
 pub use instant::{Calls, Instant};
+pub use kafka::{Kafka, Syncing};
+pub use setup::{Hosts, Setup, FAR, NEAR};
 
 use crate::command_line::Options;
 use crate::failure::Failure;
@@ -20,7 +24,7 @@ use std::future::Future;
 use std::process::{Command, Stdio};
 use std::time::{self, Duration};
 
-/// Nodes of every cluster.
+/// Nodes of every cluster, unless its `Setup` says otherwise.
 pub const NODES: usize = 3;
 
 /// Between two looks at whether a server is ready.
@@ -95,6 +99,23 @@ pub trait Peer: Send {
     }
 }
 
+/// A peer that a study can load with its own clients.
+pub trait Cluster: Peer {
+    /// Applies from the next start on.
+    fn set_up(&mut self, setup: Setup);
+
+    /// Where clients reach each node, as `host:port`.
+    fn clients(&self) -> &[String];
+
+    /// The same as `servers`, but shared.
+    fn processes(&self) -> &Servers;
+
+    /// All of `clients`, separated by commas.
+    fn addresses(&self) -> String {
+        self.clients().join(",")
+    }
+}
+
 /// All peers that Balsa is compared with, in the table's order.
 pub fn all(options: &Options) -> Vec<Box<dyn Peer>> {
     vec![
@@ -103,9 +124,9 @@ pub fn all(options: &Options) -> Vec<Box<dyn Peer>> {
         Box::new(Bound::new(options)),
         Box::new(Instant::new(options, Calls::Balsa)),
         Box::new(Instant::new(options, Calls::Etcd)),
-        Box::new(etcd::Etcd::new(options)),
-        Box::new(kafka::Kafka::new(options, kafka::Syncing::Always)),
-        Box::new(kafka::Kafka::new(options, kafka::Syncing::Default)),
+        Box::new(Etcd::new(options)),
+        Box::new(Kafka::new(options, Syncing::Always)),
+        Box::new(Kafka::new(options, Syncing::Default)),
     ]
 }
 
@@ -118,7 +139,7 @@ pub const KEYS: &[&str] =
 /// # Errors
 /// `Failed` with the last failure when `timeout` is over, or with the last words of a server that ended.
 pub(crate) async fn until_ready<T, F>(
-    servers: &mut Servers,
+    servers: &Servers,
     timeout: Duration,
     mut attempt: impl FnMut() -> F,
 ) -> Result<T, Failure>
