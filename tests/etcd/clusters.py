@@ -1,9 +1,8 @@
-"""Local clusters of Balsa and etcd, for benchmark and soak scripts. Needs Linux."""
+"""Local clusters of Balsa, for benchmark and soak scripts. Needs Linux."""
 import base64
 import contextlib
 import http.client
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -91,20 +90,6 @@ class Cluster:
         found = re.search(rf"^{name} (\S+)", self.request(node, "/metrics"), re.MULTILINE)
         return float(found[1]) if found else 0
 
-    def wait_until_idle(self):
-        """Waits for a second in which the nodes together use less than a tenth of a core."""
-
-        def cpu_seconds():
-            stats = (Path(f"/proc/{process.pid}/stat").read_text().split() for process in self.processes.values())
-            return sum(int(stat[13]) + int(stat[14]) for stat in stats) / os.sysconf("SC_CLK_TCK")
-
-        def is_idle():
-            before = cpu_seconds()
-            time.sleep(1)
-            return cpu_seconds() - before < 0.1
-
-        wait_for("idle nodes", is_idle)
-
     def take_peak_mib(self):
         """The highest resident memory of a node since the last call."""
         self.check_running()
@@ -125,47 +110,10 @@ class Balsa(Cluster):
             config.write_text(f'node_id = {node}\ndata_dir = "data"\n[listen]\n{addresses[node]}{members}')
         return [self.program, "start", "--config", config]
 
-    def snapshots(self, node):
-        return set(self.data(node).glob("data/groups/*/*.snap"))
-
     def cli(self, *words):
         return [self.program, *words, "--servers", self.servers]
-
-    def replace(self, node):
-        wait_for("the replacement", lambda: succeeds(self.cli("node", "replace", str(node))), 60)
 
     def has_replica(self, node):
         """Whether it has caught up with an idle cluster. Reads don't show that, because a node may forward them."""
         sizes = {each: self.metric(each, "balsa_keys_live_bytes") for each in self.processes}
         return sizes[node] == max(sizes.values()) > 0
-
-
-class Etcd(Cluster):
-    state = "new"
-
-    def member_options(self, node):
-        members = ",".join(f"node{each}=http://{self.peer(each)}" for each in self.nodes)
-        return [
-            f"--name=node{node}", f"--data-dir={self.data(node)}", f"--initial-cluster={members}",
-            f"--initial-advertise-peer-urls=http://{self.peer(node)}",
-        ]
-
-    def command(self, node):
-        return [
-            self.program, *self.member_options(node), f"--initial-cluster-state={self.state}", "--log-level=error",
-            f"--listen-client-urls=http://{self.client(node)}", f"--advertise-client-urls=http://{self.client(node)}",
-            f"--listen-peer-urls=http://{self.peer(node)}", f"--quota-backend-bytes={32 << 30}",
-        ]
-
-    def snapshots(self, node):
-        return set(self.data(node).glob("member/snap/*.snap"))
-
-    def replace(self, node):
-        other, self.state = min(self.processes), "existing"
-        member = next(it for it in self.call(other, "cluster/member/list")["members"] if it["name"] == f"node{node}")
-        wait_for("the removal", lambda: "header" in self.call(other, "cluster/member/remove", ID=member["ID"]), 60)
-        wait_for("the addition", lambda: "header" in self.call(other, "cluster/member/add", peerURLs=member["peerURLs"]), 60)
-
-    def has_replica(self, _node):
-        """An etcd member serves reads only from its own replica."""
-        return True

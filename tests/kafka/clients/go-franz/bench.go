@@ -1,4 +1,4 @@
-// The load of `cluster/bench-transactions`.
+// The load of `balsa-compare --study transactions`.
 package main
 
 import (

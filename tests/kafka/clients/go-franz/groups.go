@@ -1,4 +1,4 @@
-// The member of `groups/run`, and the load of `cluster/bench-groups`.
+// The member of `groups/run`, and the load of `balsa-compare --study groups`.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// The worker of `queues/run`, and the load of `cluster/bench-queues`.
+// The worker of `queues/run`, and the load of `balsa-compare --study queues`.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// The load of `cluster/bench-keys`: load SERVERS JOB KEYS VALUE_BYTES. It sends to the leader, and prints JSON.
+// The load of `balsa-compare --study keys`: load SERVERS JOB KEYS VALUE_BYTES. It sends to the leader, and prints JSON.
 package main
 
 import (
