@@ -900,90 +900,24 @@ pub mod peers_server {
                     Box::pin(fut)
                 }
                 "/balsa.peers.Peers/Fetch" => {
-                    #[allow(non_camel_case_types)]
-                    struct FetchSvc<T: Peers>(pub Arc<T>);
-                    impl<T: Peers> tonic::server::UnaryService<super::FetchRequest>
-                    for FetchSvc<T> {
-                        type Response = super::FetchReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::FetchRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peers>::fetch(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = FetchSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Peers>::fetch(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.peers.Peers/Introduce" => {
-                    #[allow(non_camel_case_types)]
-                    struct IntroduceSvc<T: Peers>(pub Arc<T>);
-                    impl<T: Peers> tonic::server::UnaryService<super::Introduction>
-                    for IntroduceSvc<T> {
-                        type Response = super::Introduction;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::Introduction>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peers>::introduce(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = IntroduceSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Peers>::introduce(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {

@@ -3667,448 +3667,104 @@ pub mod topics_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Topics/CreateTopic" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateTopicSvc<T: Topics>(pub Arc<T>);
-                    impl<
-                        T: Topics,
-                    > tonic::server::UnaryService<super::CreateTopicRequest>
-                    for CreateTopicSvc<T> {
-                        type Response = super::Topic;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateTopicRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::create_topic(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateTopicSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::create_topic(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/ListTopics" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListTopicsSvc<T: Topics>(pub Arc<T>);
-                    impl<T: Topics> tonic::server::UnaryService<super::ListTopicsRequest>
-                    for ListTopicsSvc<T> {
-                        type Response = super::ListTopicsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListTopicsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::list_topics(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListTopicsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::list_topics(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/MeasureTopics" => {
-                    #[allow(non_camel_case_types)]
-                    struct MeasureTopicsSvc<T: Topics>(pub Arc<T>);
-                    impl<
-                        T: Topics,
-                    > tonic::server::UnaryService<super::MeasureTopicsRequest>
-                    for MeasureTopicsSvc<T> {
-                        type Response = super::MeasureTopicsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::MeasureTopicsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::measure_topics(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = MeasureTopicsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::measure_topics(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/DescribeTopic" => {
-                    #[allow(non_camel_case_types)]
-                    struct DescribeTopicSvc<T: Topics>(pub Arc<T>);
-                    impl<
-                        T: Topics,
-                    > tonic::server::UnaryService<super::DescribeTopicRequest>
-                    for DescribeTopicSvc<T> {
-                        type Response = super::Topic;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DescribeTopicRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::describe_topic(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DescribeTopicSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::describe_topic(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/AlterTopic" => {
-                    #[allow(non_camel_case_types)]
-                    struct AlterTopicSvc<T: Topics>(pub Arc<T>);
-                    impl<T: Topics> tonic::server::UnaryService<super::AlterTopicRequest>
-                    for AlterTopicSvc<T> {
-                        type Response = super::Topic;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AlterTopicRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::alter_topic(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AlterTopicSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::alter_topic(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/DeleteTopic" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteTopicSvc<T: Topics>(pub Arc<T>);
-                    impl<
-                        T: Topics,
-                    > tonic::server::UnaryService<super::DeleteTopicRequest>
-                    for DeleteTopicSvc<T> {
-                        type Response = super::DeleteTopicResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteTopicRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::delete_topic(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteTopicSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::delete_topic(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/Defaults" => {
-                    #[allow(non_camel_case_types)]
-                    struct DefaultsSvc<T: Topics>(pub Arc<T>);
-                    impl<T: Topics> tonic::server::UnaryService<super::TopicDefaults>
-                    for DefaultsSvc<T> {
-                        type Response = super::TopicDefaults;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TopicDefaults>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::defaults(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DefaultsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::defaults(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/CompactPartition" => {
-                    #[allow(non_camel_case_types)]
-                    struct CompactPartitionSvc<T: Topics>(pub Arc<T>);
-                    impl<
-                        T: Topics,
-                    > tonic::server::UnaryService<super::CompactPartitionRequest>
-                    for CompactPartitionSvc<T> {
-                        type Response = super::CompactPartitionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CompactPartitionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::compact_partition(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CompactPartitionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::compact_partition(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/DescribeCompaction" => {
-                    #[allow(non_camel_case_types)]
-                    struct DescribeCompactionSvc<T: Topics>(pub Arc<T>);
-                    impl<
-                        T: Topics,
-                    > tonic::server::UnaryService<super::DescribeCompactionRequest>
-                    for DescribeCompactionSvc<T> {
-                        type Response = super::CompactionStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DescribeCompactionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::describe_compaction(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DescribeCompactionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::describe_compaction(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Topics/DescribeIndex" => {
-                    #[allow(non_camel_case_types)]
-                    struct DescribeIndexSvc<T: Topics>(pub Arc<T>);
-                    impl<
-                        T: Topics,
-                    > tonic::server::UnaryService<super::DescribeIndexRequest>
-                    for DescribeIndexSvc<T> {
-                        type Response = super::IndexStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DescribeIndexRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Topics>::describe_index(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DescribeIndexSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Topics>::describe_index(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -4597,47 +4253,14 @@ pub mod log_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Log/Append" => {
-                    #[allow(non_camel_case_types)]
-                    struct AppendSvc<T: Log>(pub Arc<T>);
-                    impl<T: Log> tonic::server::UnaryService<super::AppendRequest>
-                    for AppendSvc<T> {
-                        type Response = super::Receipt;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AppendRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Log>::append(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AppendSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Log>::append(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Log/AppendStream" => {
                     #[allow(non_camel_case_types)]
@@ -4734,262 +4357,64 @@ pub mod log_server {
                     Box::pin(fut)
                 }
                 "/balsa.v1.Log/Tail" => {
-                    #[allow(non_camel_case_types)]
-                    struct TailSvc<T: Log>(pub Arc<T>);
-                    impl<T: Log> tonic::server::UnaryService<super::TailRequest>
-                    for TailSvc<T> {
-                        type Response = super::TailResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TailRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Log>::tail(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = TailSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Log>::tail(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Log/OffsetForTime" => {
-                    #[allow(non_camel_case_types)]
-                    struct OffsetForTimeSvc<T: Log>(pub Arc<T>);
-                    impl<T: Log> tonic::server::UnaryService<super::OffsetForTimeRequest>
-                    for OffsetForTimeSvc<T> {
-                        type Response = super::OffsetForTimeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::OffsetForTimeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Log>::offset_for_time(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = OffsetForTimeSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Log>::offset_for_time(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Log/RaiseFence" => {
-                    #[allow(non_camel_case_types)]
-                    struct RaiseFenceSvc<T: Log>(pub Arc<T>);
-                    impl<T: Log> tonic::server::UnaryService<super::RaiseFenceRequest>
-                    for RaiseFenceSvc<T> {
-                        type Response = super::Receipt;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RaiseFenceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Log>::raise_fence(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RaiseFenceSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Log>::raise_fence(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Log/ListFences" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListFencesSvc<T: Log>(pub Arc<T>);
-                    impl<T: Log> tonic::server::UnaryService<super::ListFencesRequest>
-                    for ListFencesSvc<T> {
-                        type Response = super::ListFencesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListFencesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Log>::list_fences(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListFencesSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Log>::list_fences(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Log/RemoveFence" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveFenceSvc<T: Log>(pub Arc<T>);
-                    impl<T: Log> tonic::server::UnaryService<super::RemoveFenceRequest>
-                    for RemoveFenceSvc<T> {
-                        type Response = super::RemoveFenceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveFenceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Log>::remove_fence(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveFenceSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Log>::remove_fence(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Log/Trim" => {
-                    #[allow(non_camel_case_types)]
-                    struct TrimSvc<T: Log>(pub Arc<T>);
-                    impl<T: Log> tonic::server::UnaryService<super::TrimRequest>
-                    for TrimSvc<T> {
-                        type Response = super::TrimResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TrimRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Log>::trim(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = TrimSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Log>::trim(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -5337,182 +4762,44 @@ pub mod records_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Records/AppendRecords" => {
-                    #[allow(non_camel_case_types)]
-                    struct AppendRecordsSvc<T: Records>(pub Arc<T>);
-                    impl<
-                        T: Records,
-                    > tonic::server::UnaryService<super::AppendRecordsRequest>
-                    for AppendRecordsSvc<T> {
-                        type Response = super::Receipt;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AppendRecordsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Records>::append_records(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AppendRecordsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Records>::append_records(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Records/ReadRecords" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadRecordsSvc<T: Records>(pub Arc<T>);
-                    impl<
-                        T: Records,
-                    > tonic::server::UnaryService<super::ReadRecordsRequest>
-                    for ReadRecordsSvc<T> {
-                        type Response = super::ReadRecordsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadRecordsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Records>::read_records(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadRecordsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Records>::read_records(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Records/AppendToKey" => {
-                    #[allow(non_camel_case_types)]
-                    struct AppendToKeySvc<T: Records>(pub Arc<T>);
-                    impl<
-                        T: Records,
-                    > tonic::server::UnaryService<super::AppendToKeyRequest>
-                    for AppendToKeySvc<T> {
-                        type Response = super::AppendToKeyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AppendToKeyRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Records>::append_to_key(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AppendToKeySvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Records>::append_to_key(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Records/ReadKey" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadKeySvc<T: Records>(pub Arc<T>);
-                    impl<T: Records> tonic::server::UnaryService<super::ReadKeyRequest>
-                    for ReadKeySvc<T> {
-                        type Response = super::ReadKeyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadKeyRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Records>::read_key(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadKeySvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Records>::read_key(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -5799,94 +5086,24 @@ pub mod producers_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Producers/OpenSession" => {
-                    #[allow(non_camel_case_types)]
-                    struct OpenSessionSvc<T: Producers>(pub Arc<T>);
-                    impl<
-                        T: Producers,
-                    > tonic::server::UnaryService<super::OpenSessionRequest>
-                    for OpenSessionSvc<T> {
-                        type Response = super::Session;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::OpenSessionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Producers>::open_session(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = OpenSessionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Producers>::open_session(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Producers/CloseSession" => {
-                    #[allow(non_camel_case_types)]
-                    struct CloseSessionSvc<T: Producers>(pub Arc<T>);
-                    impl<
-                        T: Producers,
-                    > tonic::server::UnaryService<super::CloseSessionRequest>
-                    for CloseSessionSvc<T> {
-                        type Response = super::CloseSessionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CloseSessionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Producers>::close_session(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CloseSessionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Producers>::close_session(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -6243,184 +5460,44 @@ pub mod consumers_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Consumers/ListGroups" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListGroupsSvc<T: Consumers>(pub Arc<T>);
-                    impl<
-                        T: Consumers,
-                    > tonic::server::UnaryService<super::ListGroupsRequest>
-                    for ListGroupsSvc<T> {
-                        type Response = super::ListGroupsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListGroupsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Consumers>::list_groups(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListGroupsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Consumers>::list_groups(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Consumers/DescribeGroup" => {
-                    #[allow(non_camel_case_types)]
-                    struct DescribeGroupSvc<T: Consumers>(pub Arc<T>);
-                    impl<
-                        T: Consumers,
-                    > tonic::server::UnaryService<super::DescribeGroupRequest>
-                    for DescribeGroupSvc<T> {
-                        type Response = super::DescribeGroupResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DescribeGroupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Consumers>::describe_group(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DescribeGroupSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Consumers>::describe_group(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Consumers/SetPositions" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetPositionsSvc<T: Consumers>(pub Arc<T>);
-                    impl<
-                        T: Consumers,
-                    > tonic::server::UnaryService<super::SetPositionsRequest>
-                    for SetPositionsSvc<T> {
-                        type Response = super::SetPositionsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetPositionsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Consumers>::set_positions(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetPositionsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Consumers>::set_positions(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Consumers/DeleteGroup" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteGroupSvc<T: Consumers>(pub Arc<T>);
-                    impl<
-                        T: Consumers,
-                    > tonic::server::UnaryService<super::DeleteGroupRequest>
-                    for DeleteGroupSvc<T> {
-                        type Response = super::DeleteGroupResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteGroupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Consumers>::delete_group(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteGroupSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Consumers>::delete_group(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -6901,368 +5978,84 @@ pub mod transactions_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Transactions/BeginTransaction" => {
-                    #[allow(non_camel_case_types)]
-                    struct BeginTransactionSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::BeginTransactionRequest>
-                    for BeginTransactionSvc<T> {
-                        type Response = super::TransactionHandle;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::BeginTransactionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::begin_transaction(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BeginTransactionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::begin_transaction(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Transactions/AddPartitions" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddPartitionsSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::AddPartitionsRequest>
-                    for AddPartitionsSvc<T> {
-                        type Response = super::AddPartitionsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddPartitionsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::add_partitions(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddPartitionsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::add_partitions(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Transactions/AddBatch" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddBatchSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::AddBatchRequest>
-                    for AddBatchSvc<T> {
-                        type Response = super::Receipt;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddBatchRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::add_batch(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddBatchSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::add_batch(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Transactions/AddOffsets" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddOffsetsSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::AddOffsetsRequest>
-                    for AddOffsetsSvc<T> {
-                        type Response = super::AddOffsetsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddOffsetsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::add_offsets(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddOffsetsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::add_offsets(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Transactions/EndTransaction" => {
-                    #[allow(non_camel_case_types)]
-                    struct EndTransactionSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::EndTransactionRequest>
-                    for EndTransactionSvc<T> {
-                        type Response = super::EndTransactionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::EndTransactionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::end_transaction(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = EndTransactionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::end_transaction(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Transactions/ListTransactions" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListTransactionsSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::ListTransactionsRequest>
-                    for ListTransactionsSvc<T> {
-                        type Response = super::ListTransactionsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListTransactionsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::list_transactions(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListTransactionsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::list_transactions(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Transactions/DescribeTransaction" => {
-                    #[allow(non_camel_case_types)]
-                    struct DescribeTransactionSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::DescribeTransactionRequest>
-                    for DescribeTransactionSvc<T> {
-                        type Response = super::DescribeTransactionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DescribeTransactionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::describe_transaction(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DescribeTransactionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::describe_transaction(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Transactions/AbortTransaction" => {
-                    #[allow(non_camel_case_types)]
-                    struct AbortTransactionSvc<T: Transactions>(pub Arc<T>);
-                    impl<
-                        T: Transactions,
-                    > tonic::server::UnaryService<super::AbortTransactionRequest>
-                    for AbortTransactionSvc<T> {
-                        type Response = super::AbortTransactionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AbortTransactionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Transactions>::abort_transaction(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AbortTransactionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Transactions>::abort_transaction(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -7613,178 +6406,44 @@ pub mod queues_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Queues/Acquire" => {
-                    #[allow(non_camel_case_types)]
-                    struct AcquireSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::AcquireRequest>
-                    for AcquireSvc<T> {
-                        type Response = super::AcquireResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AcquireRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Queues>::acquire(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AcquireSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Queues>::acquire(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Queues/Acknowledge" => {
-                    #[allow(non_camel_case_types)]
-                    struct AcknowledgeSvc<T: Queues>(pub Arc<T>);
-                    impl<
-                        T: Queues,
-                    > tonic::server::UnaryService<super::AcknowledgeRequest>
-                    for AcknowledgeSvc<T> {
-                        type Response = super::AcknowledgeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AcknowledgeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Queues>::acknowledge(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AcknowledgeSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Queues>::acknowledge(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Queues/Heartbeat" => {
-                    #[allow(non_camel_case_types)]
-                    struct HeartbeatSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::HeartbeatRequest>
-                    for HeartbeatSvc<T> {
-                        type Response = super::HeartbeatResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::HeartbeatRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Queues>::heartbeat(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = HeartbeatSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Queues>::heartbeat(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Queues/Configure" => {
-                    #[allow(non_camel_case_types)]
-                    struct ConfigureSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::ConfigureRequest>
-                    for ConfigureSvc<T> {
-                        type Response = super::ConfigureResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ConfigureRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Queues>::configure(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ConfigureSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Queues>::configure(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -8275,47 +6934,14 @@ pub mod cluster_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Cluster/Status" => {
-                    #[allow(non_camel_case_types)]
-                    struct StatusSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest>
-                    for StatusSvc<T> {
-                        type Response = super::StatusResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::StatusRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::status(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StatusSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::status(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Cluster/WatchCatalog" => {
                     #[allow(non_camel_case_types)]
@@ -8364,311 +6990,74 @@ pub mod cluster_server {
                     Box::pin(fut)
                 }
                 "/balsa.v1.Cluster/TransferLeader" => {
-                    #[allow(non_camel_case_types)]
-                    struct TransferLeaderSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::TransferLeaderRequest>
-                    for TransferLeaderSvc<T> {
-                        type Response = super::TransferLeaderResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TransferLeaderRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::transfer_leader(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = TransferLeaderSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::transfer_leader(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Cluster/Verify" => {
-                    #[allow(non_camel_case_types)]
-                    struct VerifySvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::VerifyRequest>
-                    for VerifySvc<T> {
-                        type Response = super::VerifyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::VerifyRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::verify(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = VerifySvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::verify(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Cluster/CopyLog" => {
-                    #[allow(non_camel_case_types)]
-                    struct CopyLogSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::CopyLogRequest>
-                    for CopyLogSvc<T> {
-                        type Response = super::CopyLogResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CopyLogRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::copy_log(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CopyLogSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::copy_log(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Cluster/ListAccounts" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListAccountsSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::ListAccountsRequest>
-                    for ListAccountsSvc<T> {
-                        type Response = super::ListAccountsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListAccountsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_accounts(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListAccountsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::list_accounts(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Cluster/MeasureReplicas" => {
-                    #[allow(non_camel_case_types)]
-                    struct MeasureReplicasSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::MeasureReplicasRequest>
-                    for MeasureReplicasSvc<T> {
-                        type Response = super::MeasureReplicasResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::MeasureReplicasRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::measure_replicas(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = MeasureReplicasSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::measure_replicas(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Cluster/Ping" => {
-                    #[allow(non_camel_case_types)]
-                    struct PingSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::PingRequest>
-                    for PingSvc<T> {
-                        type Response = super::PingResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PingRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::ping(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PingSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::ping(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Cluster/KeysQuota" => {
-                    #[allow(non_camel_case_types)]
-                    struct KeysQuotaSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::KeysQuotaRequest>
-                    for KeysQuotaSvc<T> {
-                        type Response = super::KeysUsage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::KeysQuotaRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::keys_quota(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KeysQuotaSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Cluster>::keys_quota(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -9058,268 +7447,64 @@ pub mod nodes_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Nodes/Join" => {
-                    #[allow(non_camel_case_types)]
-                    struct JoinSvc<T: Nodes>(pub Arc<T>);
-                    impl<T: Nodes> tonic::server::UnaryService<super::JoinRequest>
-                    for JoinSvc<T> {
-                        type Response = super::JoinResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::JoinRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Nodes>::join(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = JoinSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Nodes>::join(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Nodes/ListNodes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListNodesSvc<T: Nodes>(pub Arc<T>);
-                    impl<T: Nodes> tonic::server::UnaryService<super::ListNodesRequest>
-                    for ListNodesSvc<T> {
-                        type Response = super::ListNodesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNodesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Nodes>::list_nodes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListNodesSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Nodes>::list_nodes(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Nodes/MarkNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct MarkNodeSvc<T: Nodes>(pub Arc<T>);
-                    impl<T: Nodes> tonic::server::UnaryService<super::MarkNodeRequest>
-                    for MarkNodeSvc<T> {
-                        type Response = super::PlannedMoves;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::MarkNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Nodes>::mark_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = MarkNodeSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Nodes>::mark_node(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Nodes/MovePartition" => {
-                    #[allow(non_camel_case_types)]
-                    struct MovePartitionSvc<T: Nodes>(pub Arc<T>);
-                    impl<
-                        T: Nodes,
-                    > tonic::server::UnaryService<super::MovePartitionRequest>
-                    for MovePartitionSvc<T> {
-                        type Response = super::PlannedMoves;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::MovePartitionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Nodes>::move_partition(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = MovePartitionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Nodes>::move_partition(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Nodes/SetReplication" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetReplicationSvc<T: Nodes>(pub Arc<T>);
-                    impl<
-                        T: Nodes,
-                    > tonic::server::UnaryService<super::SetReplicationRequest>
-                    for SetReplicationSvc<T> {
-                        type Response = super::PlannedMoves;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetReplicationRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Nodes>::set_replication(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetReplicationSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Nodes>::set_replication(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Nodes/RecoverPartition" => {
-                    #[allow(non_camel_case_types)]
-                    struct RecoverPartitionSvc<T: Nodes>(pub Arc<T>);
-                    impl<
-                        T: Nodes,
-                    > tonic::server::UnaryService<super::RecoverPartitionRequest>
-                    for RecoverPartitionSvc<T> {
-                        type Response = super::RecoverPartitionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RecoverPartitionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Nodes>::recover_partition(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RecoverPartitionSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Nodes>::recover_partition(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -9609,90 +7794,24 @@ pub mod quotas_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Quotas/ListQuotas" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListQuotasSvc<T: Quotas>(pub Arc<T>);
-                    impl<T: Quotas> tonic::server::UnaryService<super::ListQuotasRequest>
-                    for ListQuotasSvc<T> {
-                        type Response = super::ListQuotasResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListQuotasRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quotas>::list_quotas(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListQuotasSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Quotas>::list_quotas(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Quotas/SetQuota" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetQuotaSvc<T: Quotas>(pub Arc<T>);
-                    impl<T: Quotas> tonic::server::UnaryService<super::SetQuotaRequest>
-                    for SetQuotaSvc<T> {
-                        type Response = super::SetQuotaResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetQuotaRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quotas>::set_quota(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetQuotaSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Quotas>::set_quota(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {
@@ -10077,227 +8196,54 @@ pub mod access_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/balsa.v1.Access/DescribeAccess" => {
-                    #[allow(non_camel_case_types)]
-                    struct DescribeAccessSvc<T: Access>(pub Arc<T>);
-                    impl<
-                        T: Access,
-                    > tonic::server::UnaryService<super::DescribeAccessRequest>
-                    for DescribeAccessSvc<T> {
-                        type Response = super::AccessRules;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DescribeAccessRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Access>::describe_access(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DescribeAccessSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Access>::describe_access(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Access/ChangeAccess" => {
-                    #[allow(non_camel_case_types)]
-                    struct ChangeAccessSvc<T: Access>(pub Arc<T>);
-                    impl<
-                        T: Access,
-                    > tonic::server::UnaryService<super::ChangeAccessRequest>
-                    for ChangeAccessSvc<T> {
-                        type Response = super::ChangeAccessResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ChangeAccessRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Access>::change_access(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ChangeAccessSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Access>::change_access(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Access/IssueToken" => {
-                    #[allow(non_camel_case_types)]
-                    struct IssueTokenSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::IssueTokenRequest>
-                    for IssueTokenSvc<T> {
-                        type Response = super::IssueTokenResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::IssueTokenRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Access>::issue_token(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = IssueTokenSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Access>::issue_token(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Access/ListRefusals" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListRefusalsSvc<T: Access>(pub Arc<T>);
-                    impl<
-                        T: Access,
-                    > tonic::server::UnaryService<super::ListRefusalsRequest>
-                    for ListRefusalsSvc<T> {
-                        type Response = super::ListRefusalsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRefusalsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Access>::list_refusals(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListRefusalsSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Access>::list_refusals(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/balsa.v1.Access/AwaitAccess" => {
-                    #[allow(non_camel_case_types)]
-                    struct AwaitAccessSvc<T: Access>(pub Arc<T>);
-                    impl<
-                        T: Access,
-                    > tonic::server::UnaryService<super::AwaitAccessRequest>
-                    for AwaitAccessSvc<T> {
-                        type Response = super::AwaitAccessResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AwaitAccessRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Access>::await_access(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AwaitAccessSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Access>::await_access(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {

@@ -396,133 +396,34 @@ pub mod election_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/v3electionpb.Election/Campaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct CampaignSvc<T: Election>(pub Arc<T>);
-                    impl<T: Election> tonic::server::UnaryService<super::CampaignRequest>
-                    for CampaignSvc<T> {
-                        type Response = super::CampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Election>::campaign(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CampaignSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Election>::campaign(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/v3electionpb.Election/Proclaim" => {
-                    #[allow(non_camel_case_types)]
-                    struct ProclaimSvc<T: Election>(pub Arc<T>);
-                    impl<T: Election> tonic::server::UnaryService<super::ProclaimRequest>
-                    for ProclaimSvc<T> {
-                        type Response = super::ProclaimResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ProclaimRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Election>::proclaim(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ProclaimSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Election>::proclaim(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/v3electionpb.Election/Leader" => {
-                    #[allow(non_camel_case_types)]
-                    struct LeaderSvc<T: Election>(pub Arc<T>);
-                    impl<T: Election> tonic::server::UnaryService<super::LeaderRequest>
-                    for LeaderSvc<T> {
-                        type Response = super::LeaderResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::LeaderRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Election>::leader(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LeaderSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Election>::leader(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 "/v3electionpb.Election/Observe" => {
                     #[allow(non_camel_case_types)]
@@ -571,47 +472,14 @@ pub mod election_server {
                     Box::pin(fut)
                 }
                 "/v3electionpb.Election/Resign" => {
-                    #[allow(non_camel_case_types)]
-                    struct ResignSvc<T: Election>(pub Arc<T>);
-                    impl<T: Election> tonic::server::UnaryService<super::ResignRequest>
-                    for ResignSvc<T> {
-                        type Response = super::ResignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ResignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Election>::resign(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ResignSvc(inner);
-                        let (method, codec) = crate::shared::serve(method);
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);
+                    Box::pin(async move {
+                        let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {
+                            Ok(request) => <T as Election>::resign(&inner, request).await,
+                            Err(status) => Err(status),
+                        };
+                        Ok(crate::unary::respond(reply))
+                    })
                 }
                 _ => {
                     Box::pin(async move {

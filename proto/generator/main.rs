@@ -10,7 +10,7 @@ use prost::Message;
 use std::path::Path;
 use std::{env, error::Error, fs};
 
-/// The unary calls that carry records or keys. Each gets its own copy of tonic's code, which saves it three allocations.
+/// The unary calls that carry records or keys. A client has a copy of tonic's code for each, which saves allocations.
 const HOT_CALLS: [&str; 6] = [
     "/balsa.v1.Log/Append",
     "/balsa.v1.Records/AppendRecords",
@@ -61,7 +61,8 @@ fn generate_current(out: &Path) -> Result<(), Box<dyn Error>> {
     for entry in fs::read_dir(out)?.chain(fs::read_dir(out.join("sim"))?) {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "rs") {
-            fs::write(&path, with_shared_calls(&with_native_async_traits(&fs::read_to_string(&path)?)))?;
+            let code = with_native_async_traits(&fs::read_to_string(&path)?);
+            fs::write(&path, with_shared_calls(&with_direct_serving(&code)))?;
         }
     }
     Ok(())
@@ -84,26 +85,46 @@ fn with_native_async_traits(code: &str) -> String {
     lines.collect()
 }
 
-/// Makes all other unary calls use `src/wire/shared.rs`. The simulation's code has no codec, and stays as it is.
+/// Makes servers answer unary calls through `src/wire/unary.rs`. The simulation's code has no such calls, and stays as it is.
+fn with_direct_serving(code: &str) -> String {
+    const START: &str = "#[allow(non_camel_case_types)]";
+    const END: &str = "Box::pin(fut)";
+    let mut parts = code.split(START);
+    let mut result = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let Some((call, after)) = part.split_once("grpc.unary(method, req)") else {
+            result = result + START + part;
+            continue;
+        };
+        let method = call.split_once("<T as ").and_then(|(_, rest)| rest.split_once('(')).expect("it calls a method").0;
+        let lines = [
+            "let (inner, bytes_max) = (self.inner.clone(), self.max_decoding_message_size);",
+            "Box::pin(async move {",
+            "    let reply = match crate::unary::receive(req, bytes_max).await.and_then(crate::unary::decode) {",
+            &format!("        Ok(request) => <T as {method}(&inner, request).await,"),
+            "        Err(status) => Err(status),",
+            "    };",
+            "    Ok(crate::unary::respond(reply))",
+            "})",
+        ];
+        result += &lines.join("\n                    ");
+        result += after.split_once(END).expect("it ends with its future").1;
+    }
+    result
+}
+
+/// Makes all other unary calls of clients use `src/wire/shared.rs`. The simulation's code has no codec, and stays as it is.
 fn with_shared_calls(code: &str) -> String {
     const CODEC: &str = "let codec = tonic_prost::ProstCodec::default();";
     const CLIENT_CALL: &str = "self.inner.unary(req, path, codec)";
     let (mut result, mut rest) = (String::new(), code);
     while let Some((before, after)) = rest.split_once(CODEC) {
         let (call, after) = after.split_at(after.find(".await").expect("a call follows its codec"));
-        // A client names the path after the codec, and a server before it.
-        let is_client = call.contains("from_static(");
-        let path = if is_client { call } else { before }.rsplit("\"/").next().and_then(|it| it.split('"').next());
-        let is_hot = HOT_CALLS.iter().any(|hot| Some(&hot[1..]) == path);
+        let is_hot = HOT_CALLS.iter().any(|hot| call.contains(&format!("\"{hot}\"")));
         result += before;
-        result += &match call {
-            _ if !is_hot && call.ends_with(CLIENT_CALL) => {
-                call.trim_start().replace(CLIENT_CALL, "crate::shared::call(&mut self.inner, req, path)")
-            }
-            _ if !is_hot && call.ends_with("grpc.unary(method, req)") => {
-                format!("let (method, codec) = crate::shared::serve(method);{call}")
-            }
-            _ => format!("{CODEC}{call}"),
+        result += &match !is_hot && call.ends_with(CLIENT_CALL) {
+            true => call.trim_start().replace(CLIENT_CALL, "crate::shared::call(&mut self.inner, req, path)"),
+            false => format!("{CODEC}{call}"),
         };
         rest = after;
     }

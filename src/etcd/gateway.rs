@@ -15,6 +15,7 @@ use balsa_common::wire::etcd::DESCRIPTORS;
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::errors::http_status;
 use balsa_server::rpc::metering::ReservedResponse;
+use balsa_server::rpc::transport::Routes;
 use balsa_server::service::table;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::stream::{self, StreamExt};
@@ -31,7 +32,6 @@ use std::convert::Infallible;
 use std::sync::LazyLock;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
-use tonic::service::Routes;
 use tonic::{Code, Status};
 
 /// Bytes before each message of gRPC: whether it is compressed, and its length.

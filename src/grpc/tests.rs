@@ -10,6 +10,7 @@ mod read;
 mod replicas;
 mod stream;
 mod topics;
+mod unary;
 
 use super::GrpcService;
 use balsa_common::ids::GroupId;

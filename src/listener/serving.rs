@@ -12,7 +12,7 @@ use balsa_grpc as grpc;
 use balsa_peers::{self as peers, LinksService};
 use balsa_server::arrival::Port;
 use balsa_server::rpc::metering::Metering;
-use balsa_server::rpc::transport::Receiving;
+use balsa_server::rpc::transport::Routes;
 use balsa_server::rpc::STREAM_WINDOW_BYTES;
 use std::future::Future;
 use std::io;
@@ -20,7 +20,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tonic::service::Routes;
 use tonic::transport::Server;
 
 /// A silent client is asked whether it still lives, so that clients that died while they followed a log leave nothing
@@ -87,7 +86,7 @@ pub(super) async fn serve(
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
         .max_frame_size(HTTP2_FRAME_BYTES_MAX);
-    let routes = Metering { routes: Receiving(routes.prepare()), entrance: entrance.clone() };
+    let routes = Metering { routes, entrance: entrance.clone() };
     let (incoming, accepting) = dispatcher.dispatch_all(acceptor);
     // This task owns the socket, so the port is free when the node has stopped.
     let stopping = async {
@@ -118,7 +117,7 @@ fn routes(
     links: Option<LinksService>,
 ) -> Routes {
     let of_this_port = match links {
-        Some(links) => Routes::new(links),
+        Some(links) => tonic::service::Routes::new(links),
         None => http
             .routes(
                 Gateway::new(etcd.routes(entrance, port, Routes::default())).router(),
@@ -128,5 +127,5 @@ fn routes(
             .add_service(standard::reflection_v1())
             .add_service(standard::reflection_v1alpha()),
     };
-    etcd.routes(entrance, port, grpc::routes(entrance, port, of_this_port))
+    etcd.routes(entrance, port, grpc::routes(entrance, port, of_this_port.into()))
 }

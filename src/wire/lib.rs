@@ -5,6 +5,8 @@
 mod permissions;
 #[cfg(not(madsim))]
 mod shared;
+#[cfg(not(madsim))]
+mod unary;
 
 macro_rules! generated {
     ($package:literal) => {

@@ -1,4 +1,4 @@
-//! One copy of tonic's code for all unary calls that are not on a hot path.
+//! One copy of tonic's code for a client's unary calls that are not on a hot path.
 //!
 //! tonic is generic over the message types, so each call would compile its framing and error handling again. Here messages
 //! are boxed instead. The generator makes the calls use this module; the bytes and the errors stay the same.
@@ -8,14 +8,12 @@ use std::any::Any;
 use tonic::client::{Grpc, GrpcService};
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::codegen::{Body, BoxFuture, Bytes, StdError};
-use tonic::server::UnaryService;
+use tonic::codegen::{Body, Bytes, StdError};
 use tonic::{Request, Response, Status};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
 type Incoming = Box<dyn Any + Send + Sync>;
 type Outgoing = Box<dyn Encodable>;
-type Reply = BoxFuture<Response<Outgoing>, Status>;
 
 pub trait Encodable: Send + Sync {
     fn encode_into(self: Box<Self>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status>;
@@ -73,35 +71,10 @@ impl Decoder for BoxCodec {
     }
 }
 
-pub struct BoxHandler(Box<dyn FnMut(Request<Incoming>) -> Reply + Send>);
-
-impl UnaryService<Incoming> for BoxHandler {
-    type Response = Outgoing;
-    type Future = Reply;
-
-    fn call(&mut self, request: Request<Incoming>) -> Reply {
-        self.0(request)
-    }
-}
-
 fn unbox<M: 'static>(message: Incoming) -> M {
     *message.downcast().expect("the call's own codec decoded it")
 }
 
-/// The server's side of a call.
-pub fn serve<M, S>(mut handler: S) -> (BoxHandler, BoxCodec)
-where
-    M: Message + Default + 'static,
-    S: UnaryService<M, Response: Message, Future: Send> + Send + 'static,
-{
-    let call = move |request: Request<Incoming>| -> Reply {
-        let reply = handler.call(request.map(unbox));
-        Box::pin(async { Ok(reply.await?.map(|message| Box::new(message) as Outgoing)) })
-    };
-    (BoxHandler(Box::new(call)), BoxCodec::decoding::<M>())
-}
-
-/// The client's side of a call.
 pub async fn call<T, M, R>(client: &mut Grpc<T>, request: Request<M>, path: PathAndQuery) -> Result<Response<R>, Status>
 where
     T: GrpcService<tonic::body::Body, ResponseBody: Body<Data = Bytes, Error: Into<StdError>> + Send + 'static>,

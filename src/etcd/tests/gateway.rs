@@ -4,6 +4,7 @@ use super::*;
 use crate::Gateway;
 use axum::body::Body as HttpBody;
 use balsa_common::access::AccessChange;
+use tonic::service::Routes;
 
 async fn send(router: &axum::Router, method: &str, path: &str, text: &str) -> http::Response<HttpBody> {
     let request = http::Request::builder().method(method).uri(path).body(HttpBody::from(text.to_owned()));
@@ -80,7 +81,7 @@ async fn each_path_stands_for_its_call() {
         election/proclaim=Proclaim election/leader=Leader election/observe=Observe election/resign=Resign";
     let name_the_call =
         async |uri: http::Uri| Status::unknown(uri.path().rsplit('/').next().unwrap()).into_http::<Body>();
-    let router = Gateway::new(axum::Router::new().fallback(name_the_call).into()).router();
+    let router = Gateway::new(Routes::from(axum::Router::new().fallback(name_the_call)).into()).router();
     for (path, call) in PATHS.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
         assert_eq!(whole(&router, "POST", &format!("/v3/{path}"), "").await.1["message"], call, "{path}");
     }
@@ -130,6 +131,6 @@ async fn a_message_that_comes_in_pieces_is_put_together() {
         let bytes = b"\0\0\0\0\x04\x0a\x02\x18\x07".chunks(2);
         HttpBody::from_stream(stream::iter(bytes).map(Ok::<_, Infallible>))
     };
-    let router = Gateway::new(axum::Router::new().fallback(in_pieces).into()).router();
+    let router = Gateway::new(Routes::from(axum::Router::new().fallback(in_pieces)).into()).router();
     assert_eq!(whole(&router, "POST", "/v3/lock/unlock", "").await, (200, json!({"header": {"revision": "7"}})));
 }

@@ -22,6 +22,7 @@ use balsa_common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest};
 use balsa_common::wire::etcd::DESCRIPTORS;
 use balsa_server::arrival::{Arrival, Port, Proof};
 use balsa_server::hop::Hops;
+use balsa_server::rpc::transport::Routes;
 use balsa_server::rpc::Entrance;
 use balsa_server::stub::callers::{client, KEYS};
 use balsa_server::stub::serving::ServingNode;
@@ -44,7 +45,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
-use tonic::service::Routes;
 use tonic::{Code, Status};
 
 const CLUSTER: u64 = 0x0707_0707_0707_0707;

@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, Request, Version};
 use balsa_common::wire;
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::request_size::PREFIX_LEN;
+use balsa_server::rpc::transport::Routes;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use prost_reflect::prost::Message;
@@ -13,7 +14,6 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, SerializeO
 use std::sync::LazyLock;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
-use tonic::service::Routes;
 use tonic::{Code, Status};
 
 const QUESTIONS: [&str; 4] = ["DescribeGroup", "ListTransactions", "DescribeAccess", "ListQuotas"];

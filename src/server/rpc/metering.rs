@@ -5,7 +5,7 @@
 
 use super::errors::CallError;
 use super::lost_responses::Write;
-use super::transport::{header, Answer, Failure, Receiving, Request};
+use super::transport::{header, Answer, Failure, Request, Routes};
 use super::Entrance;
 use crate::arrival::Arrival;
 use crate::budget::{Account, Awaited, ClientWait, OpenCall, Reservation};
@@ -13,7 +13,6 @@ use crate::service::Traffic;
 use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_common::limits::HTTP2_FRAME_BYTES_MAX;
 use bytes::Bytes;
-use futures::future::Either;
 use futures::FutureExt;
 use http::header::{CONNECTION, RETRY_AFTER};
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -43,7 +42,7 @@ pub struct ReservedResponse(pub Arc<Reservation>);
 
 #[derive(Clone)]
 pub struct Metering {
-    pub routes: Receiving,
+    pub routes: Routes,
     pub entrance: Entrance,
 }
 
@@ -76,8 +75,8 @@ impl Service<Request> for Metering {
             (!is_any(&[PEER_CALLS])).then_some(if has_records { Traffic::Records } else { Traffic::Coordination });
         let entrance = self.entrance.clone();
         let answer = match Write::of(&request) {
-            Some(write) => Either::Left(write.unless_lost(self.routes.call(request), account.clone()).boxed()),
-            None => Either::Right(self.routes.call(request)),
+            Some(write) => write.unless_lost(self.routes.call(request), account.clone()).boxed(),
+            None => self.routes.call(request),
         };
         Box::pin(answer.map(move |Ok(mut answer)| {
             let reserved = answer.extensions_mut().remove::<ReservedResponse>().map(|it| it.0);

@@ -12,6 +12,8 @@ mod lost_responses;
 pub mod metering;
 #[cfg(not(madsim))]
 pub mod request_size;
+#[cfg(not(madsim))]
+mod routes;
 pub mod streaming;
 #[cfg_attr(madsim, path = "simulated.rs")]
 pub mod transport;

@@ -1,6 +1,7 @@
 //! The HTTP/2 transport for gRPC requests.
 
 use super::deadline::{self, Deadline, Expiry};
+pub use super::routes::{Routes, Routes as Others};
 use super::{request_size, Handler};
 use crate::arrival::{Arrival, Port, Proof};
 use bytes::Bytes;
@@ -12,9 +13,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::time::Instant;
 use tonic::body::Body;
-use tonic::codegen::{http, BoxFuture, Service};
+use tonic::codegen::{http, BoxFuture};
 pub use tonic::server::NamedService;
-pub use tonic::service::{Routes, Routes as Others};
 use tonic::Status;
 
 pub type Request = http::Request<Body>;
@@ -39,31 +39,6 @@ pub(crate) fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
     arrival
 }
 
-/// Notes when a request with a deadline is received. The transport starts its own timer right after that, but routes reach
-/// [`in_time`] only when the request's task first runs. On a busy node that is so late that the transport would win.
-#[derive(Clone)]
-pub struct Receiving(pub Routes);
-
-#[derive(Clone)]
-struct Received(Instant);
-
-impl Service<Request> for Receiving {
-    type Response = Answer;
-    type Error = Failure;
-    type Future = <Routes as Service<Request>>::Future;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
-        Service::<Request>::poll_ready(&mut self.0, context)
-    }
-
-    fn call(&mut self, mut request: Request) -> Self::Future {
-        if header(&request, deadline::HEADER).is_some() {
-            request.extensions_mut().insert(Received(Instant::now()));
-        }
-        self.0.call(request)
-    }
-}
-
 /// Has a request answered within the time that its client waits.
 pub fn in_time<F>(request: Request, expiry: Expiry, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>
 where
@@ -77,10 +52,8 @@ where
     if is_a_pages_post(&request) {
         return Box::pin(std::future::ready(Ok(plain(http::StatusCode::FORBIDDEN, "web pages cannot call gRPC\n"))));
     }
-    let deadline = header(&request, deadline::HEADER).and_then(|timeout| {
-        let received = request.extensions().get::<Received>().map_or_else(Instant::now, |received| received.0);
-        Deadline::new(timeout, received, expiry)
-    });
+    let deadline =
+        header(&request, deadline::HEADER).and_then(|timeout| Deadline::new(timeout, Instant::now(), expiry));
     let Some(mut deadline) = deadline else {
         return Box::pin(answer(request));
     };
@@ -166,6 +139,7 @@ mod tests {
     use futures::{future, stream};
     use http_body_util::BodyExt;
     use std::time::Duration;
+    use tonic::codegen::Service;
     use tonic::Code;
 
     const EXPIRY: Expiry = Expiry { margin: Duration::ZERO, status: || Status::aborted("") };
@@ -175,7 +149,8 @@ mod tests {
     }
 
     fn with_timeout(timeout: &str) -> Request {
-        let request = http::Request::post("/call").version(http::Version::HTTP_2).header(deadline::HEADER, timeout);
+        let request =
+            http::Request::post("/service/call").version(http::Version::HTTP_2).header(deadline::HEADER, timeout);
         request.body(Body::empty()).unwrap()
     }
 
@@ -227,10 +202,23 @@ mod tests {
 
     #[tokio::test]
     async fn a_deadline_counts_from_the_receipt_of_the_request_and_not_from_the_first_run_of_its_task() {
-        let never = |request: axum::extract::Request| async {
-            in_time(request.map(Body::new), EXPIRY, |_| future::pending()).await.unwrap()
-        };
-        let call = Receiving(axum::Router::new().fallback(never).into()).call(with_timeout("5m"));
+        #[derive(Clone)]
+        struct Never;
+        impl NamedService for Never {
+            const NAME: &'static str = "service";
+        }
+        impl Service<Request> for Never {
+            type Response = Answer;
+            type Error = Failure;
+            type Future = BoxFuture<Answer, Failure>;
+            fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+                Poll::Ready(Ok(()))
+            }
+            fn call(&mut self, request: Request) -> Self::Future {
+                in_time(request, EXPIRY, |_| future::pending())
+            }
+        }
+        let call = Routes::default().add_service(Never).call(with_timeout("5m"));
         tokio::time::sleep(Duration::from_millis(5)).await;
         let answer = futures::FutureExt::now_or_never(call).expect("its time is over").unwrap();
         assert_eq!(code(answer.headers()), Some(Code::Aborted));
