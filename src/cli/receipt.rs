@@ -12,7 +12,8 @@ use serde_json::{json, Value};
 use std::io::{self, IsTerminal, Read};
 
 const CHECKS_AT_ONCE: usize = 8;
-const ADVICE: &str = "a receipt is a line of `balsa append -o json`, or gRPC's message Receipt as JSON";
+const ADVICE: &str =
+    "a receipt is a line of `balsa append` or `balsa key put` with -o json, or gRPC's message Receipt as JSON";
 
 /// Check that the log still has the records of a receipt
 #[derive(Debug, Args)]

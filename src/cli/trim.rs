@@ -6,8 +6,11 @@ use super::place::{self, OffsetArgument};
 use balsa_client::{Client, ReadFrom};
 use balsa_common::clock::Clock;
 use balsa_common::ids::Offset;
+use balsa_common::results::RuleRejection;
+use balsa_state::catalog::FORGETS_KEYS;
 use clap::Args;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// Permanently delete a topic's oldest records
 #[derive(Debug, Args)]
@@ -110,6 +113,9 @@ async fn trim(
         // Also if no record is left, because its sessions may be.
         return Ok((point.start, client.purge(topic, partition, keep).await?));
     }
+    if args.dry_run && keep > point.start && keeps_keys(client, topic).await? {
+        return Err(Failure::precondition(format!("{topic}/{partition}: {}", RuleRejection::KeepsKeys)));
+    }
     if args.dry_run || keep <= point.start {
         return Ok((point.start, keep.max(point.start)));
     }
@@ -118,4 +124,11 @@ async fn trim(
         false => client.trim_unless_futile(topic, partition, keep).await?,
     };
     Ok((point.start, start))
+}
+
+/// False if the caller may not see the topic's settings.
+async fn keeps_keys(client: &Client, topic: &str) -> Result<bool, Failure> {
+    let topic = client.describe_topic(topic).await?;
+    let keeps = |settings: BTreeMap<String, String>| settings.get(FORGETS_KEYS).is_none_or(|value| value != "true");
+    Ok(topic.index.is_some() && topic.settings.is_some_and(keeps))
 }

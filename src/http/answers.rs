@@ -11,11 +11,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Extension, Router};
 use balsa_common::access::Kind;
+use balsa_server::rpc::transport::Routes;
 use balsa_server::service::table::{judged, open};
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use tonic::body::Body;
-use tonic::service::Routes;
 use tonic::Status;
 
 const WELCOME: &str = concat!(
@@ -45,7 +45,7 @@ impl Http {
     /// The paths, with those that `others` have over plain HTTP, and what is answered where there is none. The web page
     /// calls `services`.
     #[must_use]
-    pub fn routes(&self, others: Router, services: Routes) -> Routes {
+    pub fn routes(&self, others: Router, services: Routes) -> tonic::service::Routes {
         let router = Router::new()
             .route(const { open("/") }, get(welcome))
             .route(const { open("/page/{file}") }, get(files::file))
@@ -69,11 +69,12 @@ impl Http {
             .route("/topics/{topic}/records", post(append::answer))
             .route("/topics/{topic}", get(keys::describe))
             .route("/topics/{topic}/keys/{*key}", get(keys::get).put(append::key::answer).delete(append::key::answer))
+            .route("/topics/{topic}/keys/", axum::routing::any(keys::refuse_empty_key))
             .route("/topics/{topic}/fences", get(fences::list))
             .route("/topics/{topic}/fences/{*name}", put(fences::raise).delete(fences::remove));
         let router = router.merge(schemas::router()).with_state(self.0.clone()).merge(others);
         let router = router.layer(middleware::from_fn(super::challenge::add));
-        Routes::from(router.layer(middleware::from_fn_with_state(self.0.clone(), origins::guard)))
+        router.layer(middleware::from_fn_with_state(self.0.clone(), origins::guard)).into()
     }
 }
 

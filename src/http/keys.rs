@@ -39,6 +39,10 @@ pub(super) fn topic_and_key(head: &Parts) -> (String, Bytes) {
     (topic.unwrap_or_default(), parts.next().map(Bytes::from_iter).unwrap_or_default())
 }
 
+pub(super) async fn refuse_empty_key() -> Failure {
+    Failure::invalid("the key in the path is empty")
+}
+
 impl Shared {
     /// For a request after which the client's connection stays open.
     pub(super) async fn enter_and_stay(&self, head: &Parts, route: &'static str) -> Result<Service, Failure> {
@@ -54,7 +58,12 @@ pub(super) async fn describe(
 ) -> Result<Response, Failure> {
     let service = shared.enter_and_stay(&head, const { judged("/topics/{topic}") }).await?;
     let first = service.target_for(Operation::Describe, &topic, 0).await?;
-    let described = json!({"topic": topic, "partitions": first.topic_partitions(), "indexed": first.is_indexed()});
+    let described = json!({
+        "topic": topic,
+        "partitions": first.topic_partitions(),
+        "partitioner": first.partitioner().to_string(),
+        "indexed": first.is_indexed(),
+    });
     Ok(Json(described).into_response())
 }
 

@@ -42,10 +42,20 @@ def test_a_retry_finds_its_partition_after_more_were_added(balsa_cluster, connec
 
     with interceptor(add_partitions) as address:
         client = connect(address)
-        client._writer._partitions["orders"] = 1  # So that the append is the first request.
+        # So that the append is the first request.
+        client._writer._routing["orders"] = {"partitions": 1, "partitioner": "murmur2"}
         client.append("orders", "old", key="mugs")
     assert values(client.read("orders")) == [b"old"]
     assert client.append("orders", "new", key="mugs").partition != 0
+
+
+def test_a_client_follows_a_new_partitioner(balsa_cluster, connect):
+    balsa_cluster.create_topic("accounts", 4)
+    client = connect()
+    client.append("accounts", "a record without a key")
+    balsa_cluster.run("topic", "alter", "accounts", "--index=crc32", "--retention=none")
+    client.append("accounts", "1", key="ann")
+    assert client.get("accounts", "ann").value == b"1"
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze", "isolate"])

@@ -61,6 +61,7 @@ async fn append(shared: &Shared, head: &Parts, body: &mut Body) -> Result<Respon
         records: vec![Place { partition: done.receipt.partition, offset: done.receipt.offset.0 }],
         repeated: done.receipt.repeated,
         partitions: target.topic_partitions(),
+        partitioner: target.partitioner().to_string(),
         version: Some(version.map(|version| version.to_string())),
     };
     Ok((version.map(|version| [entity_tag(version)]), Json(appended)).into_response())

@@ -42,7 +42,7 @@ use std::sync::Arc;
 use tonic::Status;
 
 const PARAMETERS: &str =
-    "key, partition, partitions, expected_offset, fence, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
+    "key, partition, partitions, partitioner, expected_offset, fence, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
 /// A larger body is parsed off the network threads.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
@@ -53,8 +53,9 @@ struct Appended {
     records: Vec<Place>,
     /// An earlier request had appended them all.
     repeated: bool,
-    /// The topic's present number, for the next request of a session.
+    /// The topic's present number and partitioner, for the next request of a session.
     partitions: u32,
+    partitioner: String,
     /// Of the key, after a request to one; null if that is absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<Option<String>>,
@@ -103,13 +104,13 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
         fence: query.text("fence").map(|text| Fence::parse(&text)).transpose().map_err(Failure::invalid)?,
         key: None,
     };
-    let known_partitions = query.parsed::<u32>("partitions", "a number")?;
+    let named = (query.parsed("partitions", "a number")?, query.parsed("partitioner", "murmur2, crc32 or fnv1a")?);
     let encoders = [Encoder::of(&service, &mut query, "key_").await?, Encoder::of(&service, &mut query, "").await?];
     query.finish(PARAMETERS)?;
     let (identity, is_compressed, format) =
         (RetryIdentity::of(&service, head)?, gzip::is_used(&head.headers)?, input.format());
-    let needs_count = matches!(identity, Some(RetryIdentity::Session { .. })) && partition.is_none();
-    let partitions = partitions_to_use(&service, &first, known_partitions, needs_count).await?;
+    let must_name = matches!(identity, Some(RetryIdentity::Session { .. })) && partition.is_none();
+    let (partitions, partitioner) = partitioning(&service, &first, named, must_name).await?;
 
     let body = receive(&service, Traffic::Records, body, REQUEST_BYTES_MAX).await?;
     let body = Arc::new(if is_compressed { gzip::decompress(&service, body).await? } else { body });
@@ -122,7 +123,7 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     let routing = Routing {
         partition,
         partitions,
-        partitioner: first.partitioner(),
+        partitioner,
         turn: identity.map_or_else(any, RetryIdentity::turn),
         expects_offset: conditions.expected_offset.is_some(),
     };
@@ -130,7 +131,8 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     let mut plan = routing.plan(&service, &topic, &records).await?;
     let mut id = identity.map(|identity| identity.to_id(fingerprint));
     if let Some(RetryIdentity::Key(key)) = identity {
-        let Claim { fingerprint, partitions } = claim(&service, &first, key, fingerprint, format, &encoders).await?;
+        let Claim { fingerprint, partitions } =
+            claim(&service, (&topic, partitioner), key, fingerprint, format, &encoders).await?;
         if partitions != routing.partitions {
             plan = Routing { partitions, ..routing }.plan(&service, &topic, &records).await?;
         }
@@ -142,23 +144,25 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     append_all(&service, &first, plan, id, &conditions).await
 }
 
-/// A retry must reach the same partitions although the topic may have grown. A session claims nothing, so its client names
-/// the number.
-async fn partitions_to_use(
+/// A retry must reach the same partitions, although the topic may have grown or got another partitioner. A session claims
+/// nothing, so its request alone decides.
+async fn partitioning(
     service: &Service,
     first: &Target,
-    known: Option<u32>,
-    needs_count: bool,
-) -> Result<u32, Failure> {
-    match known {
-        _ if first.is_indexed() => Ok(first.topic_partitions()),
-        Some(0) => Err(Failure::invalid("partitions must be at least 1")),
-        Some(count) => Ok(service.target_for(Operation::Write, first.name().0, count - 1).await.map(|_| count)?),
-        None if needs_count => Err(Failure::invalid(format!(
-            "a request in a session must name its partition, or the topic's number of them: add partitions={}",
-            first.topic_partitions()
+    named: (Option<u32>, Option<Partitioner>),
+    must_name: bool,
+) -> Result<(u32, Partitioner), Failure> {
+    let (count, partitioner) = (first.topic_partitions(), first.partitioner());
+    match named {
+        (Some(0), _) => Err(Failure::invalid("partitions must be at least 1")),
+        (None, _) | (_, None) if must_name => Err(Failure::invalid(format!(
+            "a request in a session must name its partition, or how to choose it: add partitions={count}&partitioner={partitioner}"
         ))),
-        None => Ok(first.topic_partitions()),
+        (named_count, named_partitioner) => {
+            let count = named_count.unwrap_or(count);
+            service.target_for(Operation::Write, first.name().0, count - 1).await?;
+            Ok((count, named_partitioner.unwrap_or(partitioner)))
+        }
     }
 }
 
@@ -188,7 +192,7 @@ fn fingerprint(body: &[u8], partition: Option<u32>, encoders: &[Option<Encoder>]
 /// Returns the key's first use.
 async fn claim(
     service: &Service,
-    first: &Target,
+    (topic, partitioner): (&str, Partitioner),
     key: IdempotencyKey,
     content: u64,
     format: [u8; 2],
@@ -197,8 +201,8 @@ async fn claim(
     let [of_key, of_value] = encoders.each_ref().map(|it| it.as_ref().map(Encoder::parameters).unwrap_or_default());
     let parts = [&content.to_le_bytes()[..], &format, of_key.as_bytes(), of_value.as_bytes()];
     // With another partitioner, a retry would reach partitions that do not know it.
-    let (topic, partitioner) = (first.name().0, [first.partitioner() as u8]);
-    let unusual = (first.partitioner() != Partitioner::default()).then_some(&partitioner[..]);
+    let number = [partitioner as u8];
+    let unusual = (partitioner != Partitioner::default()).then_some(&number[..]);
     let with_format = IdempotencyKey::of(parts.into_iter().chain(unusual)).to_number();
     match service.appends().claim_key(topic, key, with_format).await {
         // A key that was stored below feature level 6 has the fingerprint of the content alone.
@@ -269,6 +273,7 @@ async fn append_all(
                 records: places,
                 repeated: receipts.values().all(|receipt| receipt.repeated),
                 partitions: first.topic_partitions(),
+                partitioner: first.partitioner().to_string(),
                 version: None,
             })
         }

@@ -70,3 +70,19 @@ async fn a_retry_is_not_appended_again_after_the_partitioner_has_changed() {
     assert!((0..8).all(|key| post(key).status == 422));
     assert_eq!(done(&cluster, "read t").lines().count(), 8);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sessions_retry_is_recognised_after_the_partitioner_has_changed() {
+    let cluster = Cluster::start("session-partitioner", 1).await;
+    done(&cluster, "topic create t --partitions 4 --index=crc32");
+    let post = |key, routing| {
+        let headers = [&*format!("balsa-session: {key}"), "balsa-sequence: 1"];
+        send(&cluster, "POST", &format!("t/records?key={key}&{routing}"), &headers, "v")
+    };
+    assert_eq!(post(0, "partitions=4").status, 400, "the topic's setting would decide");
+    let routing = "partitions=4&partitioner=crc32";
+    assert!((0..8).all(|key| post(key, routing).status == 200));
+    done(&cluster, "topic alter t --no-index");
+    assert!((0..8).all(|key| post(key, routing).json()["repeated"] == true));
+    assert_eq!(done(&cluster, "read t").lines().count(), 8);
+}

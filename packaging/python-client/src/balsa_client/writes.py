@@ -30,22 +30,30 @@ class Writer:
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
         self._sessions: Pool[_Session] = Pool()
-        self._partitions: dict[str, int] = {}
+        self._routing: dict[str, Json] = {}
 
     def append(self, topic: str, request: Request) -> Receipt:
-        """Adds the number of partitions, so that a retry goes to the same partition even if more were added."""
+        """Names how to choose the partition, so that a retry goes to the same one even if the topic has changed."""
         deadline = now() + self._nodes.timeout
-        if request.query.get("partition") is None:
-            partitions = (
-                self._partitions.get(topic) or self._nodes.call(Request("GET", topic_path(topic)))["partitions"]
-            )
-            request = replace(request, query={**request.query, "partitions": partitions})
-        try:
+        if request.query.get("partition") is not None:
             return self.write(topic, request, deadline)
+        routing = self._routing.get(topic) or self._ask_routing(topic)
+        try:
+            return self.write(topic, replace(request, query={**request.query, **routing}), deadline)
         except ClientError as error:
-            if not isinstance(error, ConditionFailed):
-                self._partitions.pop(topic, None)  # The topic may have been recreated with fewer.
-            raise
+            # The topic may have been indexed since the last append, or recreated with fewer partitions.
+            if isinstance(error, ConditionFailed) or error.may_have_happened or now() >= deadline:
+                raise
+            if (current := self._ask_routing(topic)) == routing:
+                raise
+        return self.write(topic, replace(request, query={**request.query, **current}), deadline)
+
+    def _ask_routing(self, topic: str) -> Json:
+        return self._keep_routing(topic, self._nodes.call(Request("GET", topic_path(topic))))
+
+    def _keep_routing(self, topic: str, body: Json) -> Json:
+        routing = self._routing[topic] = {name: body[name] for name in ("partitions", "partitioner")}
+        return routing
 
     def write(self, topic: str, request: Request, deadline: float) -> Receipt:
         """All records of the request must belong to one partition."""
@@ -55,7 +63,7 @@ class Writer:
                 pass
         finally:
             self._sessions.put(session)
-        self._partitions[topic] = body["partitions"]
+        self._keep_routing(topic, body)
         first = body["records"][0]
         return Receipt(first["partition"], first["offset"], body.get("version"))
 
