@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The hash by which a client library chooses a key's partition.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
 pub enum Partitioner {
     /// As in Java, franz-go, kafka-python and KafkaJS.

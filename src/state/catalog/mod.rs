@@ -121,8 +121,8 @@ pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tiering::Tiering;
 pub use tls::LEVEL_OF_TLS;
 pub use topic_rules::{
-    index_partitioner, keeps_keys, IndexCheck, FORGETS_KEYS, INDEX_CHECKED, INDEX_SINCE, KEY_INDEX, OWN_SETTINGS,
-    REQUIRED_FENCE, RETRY_PERIOD,
+    index_partitioner, keeps_keys, IndexCheck, IndexName, FORGETS_KEYS, INDEX_CHECKED, INDEX_SINCE, KEY_INDEX,
+    OWN_SETTINGS, REQUIRED_FENCE, RETRY_PERIOD,
 };
 pub use topic_settings::{
     check_in_sync_min, listed_settings, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN,

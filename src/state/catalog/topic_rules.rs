@@ -10,6 +10,7 @@ use crate::partition::{IndexRule, Rules};
 use balsa_batch::Partitioner;
 use balsa_common::ids::Offset;
 use balsa_common::limits::{IDEMPOTENCY_KEY_KEPT_MS, NAME_BYTES_MAX, RETRY_PERIOD_MS_MIN};
+use std::fmt;
 
 /// The name of the partitioner, or `none`.
 pub const KEY_INDEX: &str = "balsa.key.index";
@@ -35,6 +36,33 @@ pub enum IndexCheck {
     Pending,
     Passed,
     Misplaced { partition: u32, offset: Offset },
+}
+
+/// Tells a topic's index from its earlier ones, and from that of an earlier topic with its name.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct IndexName<'a> {
+    topic: u32,
+    partitioner: Partitioner,
+    partitions: usize,
+    since: &'a str,
+}
+
+impl<'a> IndexName<'a> {
+    /// The reverse of `to_string`. Each lookup compares a name, and parsing takes no memory.
+    #[must_use]
+    pub fn parse(text: &'a str) -> Option<IndexName<'a>> {
+        let (topic, rest) = text.split_once('-')?;
+        let (rest, since) = rest.rsplit_once('-')?;
+        let (partitioner, partitions) = rest.rsplit_once('-')?;
+        let topic = u32::from_str_radix(topic, 16).ok()?;
+        Some(IndexName { topic, partitioner: partitioner.parse().ok()?, partitions: partitions.parse().ok()?, since })
+    }
+}
+
+impl fmt::Display for IndexName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}-{}-{}-{}", self.topic, self.partitioner, self.partitions, self.since)
+    }
 }
 
 pub(super) fn check_value(name: &str, value: &str) -> Result<(), String> {
@@ -81,13 +109,16 @@ impl Catalog {
             .filter_map(|(id, _)| self.topic_by_id(*id))
     }
 
-    /// Tells a topic's index from its earlier ones, and from that of an earlier topic with its name. `None` if it has none.
+    /// `None` if the topic has no index.
     #[must_use]
-    pub fn index_name(&self, topic: &Topic) -> Option<String> {
+    pub fn index_name(&self, topic: &Topic) -> Option<IndexName<'_>> {
         let kept = self.kept_settings(topic.id)?;
-        let since = kept.get(INDEX_SINCE).map_or("0", |since| since);
-        let id = u128::from_le_bytes(topic.id.0) as u32;
-        Some(format!("{id:x}-{}-{}-{since}", index_partitioner(kept)?, topic.groups.len()))
+        Some(IndexName {
+            topic: u128::from_le_bytes(topic.id.0) as u32,
+            partitioner: index_partitioner(kept)?,
+            partitions: topic.groups.len(),
+            since: kept.get(INDEX_SINCE).map_or("0", |since| since),
+        })
     }
 
     /// `None` if the topic has no index.
@@ -95,7 +126,8 @@ impl Catalog {
     pub fn index_check(&self, topic: &Topic) -> Option<IndexCheck> {
         let name = self.index_name(topic)?;
         let stored = self.kept_settings(topic.id)?.get(INDEX_CHECKED).map_or("", |checked| checked);
-        let parsed = || match stored.strip_prefix(&name)?.strip_prefix(' ')?.split_once(' ') {
+        let result = stored.split_once(' ').filter(|(checked, _)| IndexName::parse(checked) == Some(name));
+        let parsed = || match result?.1.split_once(' ') {
             None => Some(IndexCheck::Passed),
             Some((partition, offset)) => {
                 Some(IndexCheck::Misplaced { partition: partition.parse().ok()?, offset: Offset(offset.parse().ok()?) })
@@ -108,7 +140,7 @@ impl Catalog {
 impl IndexCheck {
     /// The value of [`INDEX_CHECKED`].
     #[must_use]
-    pub fn to_setting(self, index_name: &str) -> Option<String> {
+    pub fn to_setting(self, index_name: IndexName<'_>) -> Option<String> {
         match self {
             IndexCheck::Pending => None,
             IndexCheck::Passed => Some(format!("{index_name} ok")),

@@ -20,6 +20,7 @@ pub use run::Run;
 pub use table::Table;
 
 use balsa_common::ids::{Offset, TimestampMs};
+use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
 /// The hash of a key, and the offset of one of its records.
@@ -49,6 +50,14 @@ const FOUND_MAX: usize = 256;
 #[must_use]
 pub fn hash_of(key: &[u8]) -> u64 {
     twox_hash::XxHash64::oneshot(0, key)
+}
+
+/// A number for [`IndexDir::owner`].
+#[must_use]
+pub fn owner_by_hash(identity: &impl Hash) -> u64 {
+    let mut hasher = twox_hash::XxHash64::with_seed(0);
+    identity.hash(&mut hasher);
+    hasher.finish()
 }
 
 impl Order {

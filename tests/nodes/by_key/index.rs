@@ -51,7 +51,12 @@ async fn an_existing_topic_is_indexed_only_if_its_keys_are_in_their_partitions()
     let accepted =
         (0..3).filter(|partition| run(&cluster, &format!("append t 42 --key 42 -p {partition}")).status.success());
     assert_eq!(accepted.count(), 1);
-    for forbidden in ["topic alter t --partitions 4", "topic trim t -p 0 --before 1", "topic alter t --retention 1h"] {
+    for forbidden in [
+        "topic alter t --partitions 4",
+        "topic trim t -p 0 --before 1",
+        "topic trim t -p 0 --before 1 --dry-run",
+        "topic alter t --retention 1h",
+    ] {
         let refused = support::said(&run(&cluster, forbidden));
         assert!(refused.contains("index"), "{forbidden}: {refused}");
     }
@@ -115,4 +120,19 @@ async fn an_index_that_cannot_be_written_is_reported_and_continues_once_it_can()
     std::fs::remove_file(&indexes).unwrap();
     wait_for("its end", || (!is_reported()).then_some(()));
     assert_found(&cluster, "t", 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_was_read_before_does_not_return_when_its_tombstone_is_compacted() {
+    let cluster = Cluster::start("index-recent", 1).await;
+    done(&cluster, "topic create t --index --compact --tombstone-retention 0s");
+    fill(&cluster, 1, "");
+    assert_found(&cluster, "t", 0);
+    assert_eq!(send(&cluster, "DELETE", "t/keys/0", &[], "").status, 200);
+    wait_for("the tombstone's removal", || {
+        send(&cluster, "PUT", "t/keys/other", &[], "the last record stays");
+        done(&cluster, "topic compact t");
+        history(&cluster, "0").is_empty().then_some(())
+    });
+    assert_eq!(send(&cluster, "GET", "t/keys/0", &[], "").status, 404);
 }

@@ -9,7 +9,7 @@ use crate::coordinator::leader_task::{LeaderTask, Next, Tick};
 use crate::service::{Served, Service, ServiceError, Target};
 use balsa_common::access::Operation;
 use balsa_common::ids::Offset;
-use balsa_state::catalog::{Catalog, IndexCheck, Topic, INDEX_CHECKED};
+use balsa_state::catalog::{Catalog, IndexCheck, IndexName, Topic, INDEX_CHECKED};
 use futures::future::join_all;
 use futures::{stream, StreamExt, TryStreamExt};
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Indexes<'_> {
     }
 
     async fn progress_of_all(self, catalog: &Catalog, topic: &Topic) -> Result<Vec<IndexProgress>, ServiceError> {
-        let name = &catalog.index_name(topic).unwrap_or_default();
+        let name = &catalog.index_name(topic).map(|name| name.to_string()).unwrap_or_default();
         let each = (0..topic.groups.len() as u32).map(|number| async move {
             self.progress(&self.service.target_for(Operation::Describe, &topic.name, number).await?, name, false).await
         });
@@ -70,7 +70,8 @@ impl Indexes<'_> {
         let local = async {
             let view = self.view_of(target, false).await?;
             let has_name = |catalog: &Catalog| {
-                catalog.topic(&target.topic.name).and_then(|it| catalog.index_name(it)).as_deref() == Some(name)
+                let own = catalog.topic(&target.topic.name).and_then(|it| catalog.index_name(it));
+                own.is_some() && own == IndexName::parse(name)
             };
             let not_yet = || crate::service::Cause::NotIndexedYet { what: target.to_string() };
             self.router.catalog_when(super::WAIT_MAX, has_name).await.ok_or_else(not_yet)?;
@@ -101,7 +102,7 @@ impl Indexes<'_> {
                 None => {}
             }
         }
-        let value = result.to_setting(&catalog.index_name(topic)?)?;
+        let value = result.to_setting(catalog.index_name(topic)?)?;
         self.service.topics().set_hidden(&topic.name, INDEX_CHECKED, Some(value.into())).await.ok()
     }
 }

@@ -7,7 +7,7 @@ use crate::service::Service;
 use balsa_common::ids::GroupId;
 use balsa_state::catalog::{Catalog, Topic};
 use balsa_storage::disk::Disk;
-use balsa_storage::key_index::{hash_of, IndexDir};
+use balsa_storage::key_index::{owner_by_hash, IndexDir};
 use futures::future::{abortable, AbortHandle};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,9 +30,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// topic or a change of the setting. `None` if there is no such replica or index.
 pub(super) fn owner_of(router: &Router, catalog: &Catalog, topic: &Topic, group: GroupId) -> Option<u64> {
     let (name, replica) = (catalog.index_name(topic)?, router.driver().replica(group)?);
-    let ids =
-        [&catalog.cluster()?.id.0[..], &topic.id.0, &group.0.to_le_bytes(), &replica.0.to_le_bytes(), name.as_bytes()];
-    Some(hash_of(&ids.concat()))
+    // If another compiler hashes differently, the index is built again.
+    Some(owner_by_hash(&(catalog.cluster()?.id.0, topic.id.0, group.0, replica.0, name)))
 }
 
 impl Indexes<'_> {

@@ -4,6 +4,7 @@
 //! partition decides which offsets exist and which transactions are open, so the result is that of one moment.
 
 use super::partition::PartitionIndex;
+use super::recent::{removals, Committed, Place};
 use super::{Indexes, WAIT_MAX};
 use crate::budget::Reservation;
 use crate::service::{Cause, Target};
@@ -56,10 +57,7 @@ pub struct KeyRecords {
 
 /// What the log has at an offset that the index names.
 enum Candidate {
-    Committed {
-        read: ReadBatch,
-        is_tombstone: bool,
-    },
+    Committed(Committed),
     InOpenTransaction,
     /// It is aborted, or of another key with the same hash.
     Void,
@@ -143,9 +141,9 @@ impl Search<'_> {
             };
             unread.end = *oldest;
             for offset in offsets {
-                match self.read(offset).await? {
+                match self.recall_or_read(hash, offset).await? {
                     None => return Ok(None),
-                    Some(Candidate::Committed { read, is_tombstone }) => {
+                    Some(Candidate::Committed(Committed { read, is_tombstone })) => {
                         found.version = (!is_tombstone).then_some(KeyVersion { offset, time: read.timestamp });
                         found.batches.extend((!is_tombstone && !self.query.omits_record).then_some(read));
                         break 'search;
@@ -162,8 +160,7 @@ impl Search<'_> {
 
     /// Whether records were trimmed or compacted after the view was taken. The index may have left those out.
     fn has_removed_since(&self) -> bool {
-        let removed = |view: &PartitionView| (view.start, view.needed(), view.compaction.as_ref().map(|it| it.clean));
-        self.indexes.router.partition(self.target.group()).is_none_or(|now| removed(&now) != removed(&self.view))
+        self.indexes.router.partition(self.target.group()).is_none_or(|now| removals(&now) != removals(&self.view))
     }
 
     /// Whether compaction may have removed a record for a newer one that the view does not show as committed. The key would
@@ -191,7 +188,7 @@ impl Search<'_> {
             for offset in offsets {
                 let Some(candidate) = self.read(offset).await? else { return Ok(None) };
                 candidates += 1;
-                if let Candidate::Committed { read, .. } = &candidate {
+                if let Candidate::Committed(Committed { read, .. }) = &candidate {
                     bytes += read.batch.len();
                 }
                 if candidates > CANDIDATES_MAX || bytes > bytes_max && !found.batches.is_empty() {
@@ -199,7 +196,7 @@ impl Search<'_> {
                     break 'search;
                 }
                 match candidate {
-                    Candidate::Committed { read, .. } => {
+                    Candidate::Committed(Committed { read, .. }) => {
                         found.batches.push(read);
                         (has_missed, found.is_in_transaction) = (false, false);
                     }
@@ -212,6 +209,20 @@ impl Search<'_> {
         has_missed |= self.has_removed_since();
         let lacks_newest = has_missed && found.next == found.tail && self.is_overtaken(found.is_in_transaction).await?;
         Ok((!lacks_newest).then_some(found))
+    }
+
+    async fn recall_or_read(&self, hash: u64, offset: Offset) -> Result<Option<Candidate>, Cause> {
+        let (recent, key) = (&self.indexes.state.recent, &self.query.key);
+        let place = Place { owner: self.index.dir.owner, removals: removals(&self.view), hash, offset };
+        if let Some(record) = recent.get(place, key) {
+            return Ok(Some(Candidate::Committed(record)));
+        }
+        let candidate = Box::pin(self.read(offset)).await?;
+        // A version is looked up in order to replace it.
+        if let (Some(Candidate::Committed(record)), false) = (&candidate, self.query.omits_record) {
+            recent.put(place, key, record);
+        }
+        Ok(candidate)
     }
 
     /// `None` if its file or the list of aborts has just moved.
@@ -244,7 +255,7 @@ impl Search<'_> {
         let pick = move || pick(&read, offset, &key);
         let picked = if is_quick { pick() } else { Box::pin(self.indexes.service.compute_large(pick)).await? };
         Ok(Some(match picked? {
-            Candidate::Committed { .. } if is_open => Candidate::InOpenTransaction,
+            Candidate::Committed(_) if is_open => Candidate::InOpenTransaction,
             candidate => candidate,
         }))
     }
@@ -258,5 +269,5 @@ fn pick(read: &ReadBatch, offset: Offset, key: &[u8]) -> Result<Candidate, Packe
         return Ok(Candidate::Void);
     }
     let read = read.with_batch(open.excerpt(std::slice::from_ref(&record)).remove(0));
-    Ok(Candidate::Committed { read, is_tombstone: record.is_tombstone })
+    Ok(Candidate::Committed(Committed { read, is_tombstone: record.is_tombstone }))
 }

@@ -4,7 +4,7 @@
 //!
 //! - `partition`: one replica's index, and how it follows the log; `upkeep`: writes and merges its files.
 //! - `hosted`: starts and removes the indexes of this node.
-//! - `lookup`: finds a key's records.
+//! - `lookup`: finds a key's records; `recent`: keeps some of them in memory.
 //! - `check`: checks that the records from before the index are in their keys' partitions.
 //!
 //! [`Indexes`] owns the indexes of this node's replicas. It calls these capabilities: `access`, `memory`, `quotas`, `reads`,
@@ -14,6 +14,7 @@ mod check;
 mod hosted;
 mod lookup;
 mod partition;
+mod recent;
 mod upkeep;
 
 pub use check::IndexProgress;
@@ -45,11 +46,12 @@ pub struct Indexes<'a> {
 
 pub(super) struct IndexesState {
     hosted: watch::Sender<BTreeMap<GroupId, Arc<PartitionIndex>>>,
+    recent: recent::RecentRecords,
 }
 
 impl Default for IndexesState {
     fn default() -> IndexesState {
-        IndexesState { hosted: watch::channel(BTreeMap::new()).0 }
+        IndexesState { hosted: watch::channel(BTreeMap::new()).0, recent: Default::default() }
     }
 }
 
@@ -156,11 +158,11 @@ impl Indexes<'_> {
         let current = |all: &BTreeMap<GroupId, Arc<PartitionIndex>>| {
             all.get(&group).filter(|index| Some(index.dir.owner) == owner).cloned()
         };
-        let mut hosted = self.state.hosted.subscribe();
-        if let Some(index) = current(&hosted.borrow()) {
+        if let Some(index) = current(&self.state.hosted.borrow()) {
             return Ok(index);
         }
-        let started = tokio::time::timeout(WAIT_MAX, hosted.wait_for(|all| current(all).is_some())).await;
+        let mut hosted = self.state.hosted.subscribe();
+        let started = Box::pin(tokio::time::timeout(WAIT_MAX, hosted.wait_for(|all| current(all).is_some()))).await;
         started
             .ok()
             .and_then(|all| current(&*all.ok()?))

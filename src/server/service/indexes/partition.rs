@@ -97,7 +97,8 @@ impl PartitionIndex {
             return true;
         }
         self.wanted.notify_one();
-        let is_reached = matches!(timeout(wait, self.covered.subscribe().wait_for(|it| *it >= end)).await, Ok(Ok(_)));
+        let mut covered = self.covered.subscribe();
+        let is_reached = matches!(Box::pin(timeout(wait, covered.wait_for(|it| *it >= end))).await, Ok(Ok(_)));
         if !is_reached {
             self.missed_end.fetch_max(end.0, Ordering::Relaxed);
         }
@@ -118,11 +119,15 @@ impl PartitionIndex {
             if parts.newest.coverage.offsets.end < within.end {
                 return None;
             }
-            let mut tables = Vec::from_iter([&parts.newest].into_iter().chain(parts.frozen.as_deref()));
+            let mut tables = [Some(&parts.newest), parts.frozen.as_deref()];
             if order == Order::OldestFirst {
                 tables.reverse();
             }
-            let found = tables.into_iter().map(|table| table.find(hash, within, order)).find(|found| !found.is_empty());
+            let found = tables
+                .into_iter()
+                .flatten()
+                .map(|table| table.find(hash, within, order))
+                .find(|found| !found.is_empty());
             if found.is_some() && order == Order::NewestFirst {
                 return found;
             }
