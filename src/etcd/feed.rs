@@ -1,9 +1,12 @@
 //! Scans key changes once on behalf of all watches on this node.
 //!
 //! Each watch stream has a queue for the changes that match it, and is woken only for those. A stream that falls behind
-//! is unsubscribed. It then reads the missed changes itself and subscribes again.
+//! is unsubscribed. It then reads the missed changes itself and subscribes again. A stream that is [`Resting`] needs no
+//! wake-up for small changes.
 
+use super::watch::{Responses, Resting};
 use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_common::watch;
 use balsa_server::service::LocalKeys;
 use balsa_state::keys::{Change, KeyRange, Keys};
 use balsa_state::stepped::SteppedState;
@@ -20,6 +23,9 @@ const LAG_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1
 /// A watch: the number of its stream, and its id there.
 type WatchAt = (u64, i64);
 
+/// Changes in the order of their keys, each with its place in time.
+pub(super) type Changes = [(usize, Change)];
+
 /// What concerns one stream of all that was changed since the last look.
 pub(super) struct News {
     /// The keys behind the changes.
@@ -28,23 +34,30 @@ pub(super) struct News {
     pub told: i64,
     /// For each watch, where its changes are in `by_key`.
     pub matches: Vec<(i64, Range<usize>)>,
-    /// All changes, each with its place in time. The streams share them.
-    by_key: Arc<[(usize, Change)]>,
+    /// All changes. The streams share them.
+    by_key: Arc<Changes>,
 }
 
 impl News {
     /// The changes of one watch, oldest first.
     pub fn changes(&self, matching: &Range<usize>) -> Vec<&Change> {
-        let mut changes = Vec::from_iter(&self.by_key[matching.clone()]);
-        changes.sort_unstable_by_key(|(place, _)| *place);
-        changes.into_iter().map(|(_, change)| change).collect()
+        in_order(&self.by_key, matching)
     }
+}
+
+/// Some of the changes, oldest first.
+pub(super) fn in_order<'a>(by_key: &'a Changes, matching: &Range<usize>) -> Vec<&'a Change> {
+    let mut changes = Vec::from_iter(&by_key[matching.clone()]);
+    changes.sort_unstable_by_key(|(place, _)| *place);
+    changes.into_iter().map(|(_, change)| change).collect()
 }
 
 /// The watches of this node on one replica of the keys.
 pub(super) struct Feed {
     replica: (GroupId, ReplicaId),
     watched: Mutex<Watched>,
+    /// Changes while the replica follows no leader, and once more when it does again.
+    leader_changes: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -68,6 +81,10 @@ struct Stream {
     told: i64,
     /// Its entries in [`Watched::singles`], by watch id.
     singles: BTreeMap<i64, Bytes>,
+    /// While its task waits for work.
+    resting: Option<Resting>,
+    /// Its task has changes to send, and later ones must not overtake them.
+    has_news: bool,
 }
 
 /// The place of one stream in the feed, until it is dropped.
@@ -79,6 +96,10 @@ pub(super) struct Subscription {
 }
 
 impl Feed {
+    fn new(replica: (GroupId, ReplicaId)) -> Arc<Feed> {
+        Arc::new(Feed { replica, watched: Mutex::default(), leader_changes: watch::Sender::new(()) })
+    }
+
     /// A place for a new stream, in the feed of these keys. That is the `present` one, unless nobody watches them yet.
     pub fn subscribe(present: &Mutex<Weak<Feed>>, keys: &LocalKeys) -> Subscription {
         let mut present = present.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +107,7 @@ impl Feed {
             .upgrade()
             .filter(|feed| feed.replica == keys.replica() && !feed.watched().is_closed)
             .unwrap_or_else(|| {
-                let feed = Arc::new(Feed { replica: keys.replica(), watched: Mutex::default() });
+                let feed = Feed::new(keys.replica());
                 feed.watched().keys = keys.local();
                 *present = Arc::downgrade(&feed);
                 tokio::spawn(follow(Arc::downgrade(&feed), keys.clone()));
@@ -102,11 +123,15 @@ impl Feed {
 
 /// Runs until nobody watches, or the replica is gone or paused. Clients then resume their watches.
 async fn follow(feed: Weak<Feed>, keys: LocalKeys) {
-    let mut view = keys.follow();
+    let (mut view, mut was_leaderless) = (keys.follow(), true);
     // A replica that lags may publish no view.
     while !keys.is_paused() && !matches!(tokio::time::timeout(LAG_CHECK_INTERVAL, view.changed()).await, Ok(Err(_))) {
         let Some(feed) = feed.upgrade() else { return };
         feed.watched().advance_to(&keys.local());
+        let is_leaderless = !keys.follows_leader();
+        if std::mem::replace(&mut was_leaderless, is_leaderless) || is_leaderless {
+            feed.leader_changes.send_replace(());
+        }
     }
     if let Some(feed) = feed.upgrade() {
         let mut watched = feed.watched();
@@ -151,10 +176,19 @@ impl Watched {
         }
         matches.sort_unstable_by_key(|(watch, _)| *watch);
         let by_key: Arc<[_]> = by_key.into_iter().map(|(_, place, change)| (place, change.clone())).collect();
+        let mut responses = Responses::new(&self.keys, told, &by_key);
         for of_stream in matches.chunk_by(|((one, _), _), ((next, _), _)| one == next) {
             let ((stream, _), _) = of_stream[0];
             let Some(stream) = self.streams.get_mut(&stream) else { continue };
-            let matches = of_stream.iter().map(|((_, id), matching)| (*id, matching.clone())).collect();
+            let mut resting = stream.resting.as_mut().filter(|_| stream.queue.is_some() && !stream.has_news);
+            let matches = of_stream.iter().map(|((_, id), matching)| (*id, matching.clone()));
+            let matches = Vec::from_iter(matches.filter(|(id, matching)| {
+                !resting.as_mut().is_some_and(|resting| resting.tell(*id, matching, &mut responses))
+            }));
+            if matches.is_empty() {
+                continue;
+            }
+            stream.has_news = true;
             let news = News { keys: self.keys.clone(), told, matches, by_key: by_key.clone() };
             if stream.queue.as_ref().is_some_and(|queue| queue.try_send(news).is_err()) {
                 stream.leave_out(told);
@@ -178,9 +212,28 @@ impl Subscription {
         let stream = watched.next_stream;
         watched.next_stream += 1;
         let queue = Some(queue).filter(|_| !watched.is_closed);
-        watched.streams.insert(stream, Stream { queue, told: 0, singles: BTreeMap::new() });
+        watched
+            .streams
+            .insert(stream, Stream { queue, told: 0, singles: BTreeMap::new(), resting: None, has_news: false });
         drop(watched);
         Subscription { feed, stream, news }
+    }
+
+    /// Lends the stream's watches to the feed, until [`Subscription::wake`]. All news that were taken must have been sent.
+    pub fn rest(&self, resting: Resting) {
+        if let Some(stream) = self.feed.watched().streams.get_mut(&self.stream) {
+            stream.resting = Some(resting);
+            stream.has_news = !self.news.is_empty();
+        }
+    }
+
+    pub fn wake(&self) -> Option<Resting> {
+        self.feed.watched().streams.get_mut(&self.stream)?.resting.take()
+    }
+
+    /// Changes whenever the replica may have lost its leader, or found one.
+    pub fn leader_changes(&self) -> watch::Receiver<()> {
+        self.feed.leader_changes.subscribe()
     }
 
     /// Comes back after it was left out, and has taken all news. Returns through which revision it was told all, and keys
@@ -250,7 +303,7 @@ mod tests {
     use balsa_state::keys::{KeysCommand, KeysMachine};
 
     fn feed() -> Arc<Feed> {
-        Arc::new(Feed { replica: (GroupId(1), ReplicaId::new(NodeId(1), 1)), watched: Mutex::default() })
+        Feed::new((GroupId(1), ReplicaId::new(NodeId(1), 1)))
     }
 
     fn put(machine: &mut KeysMachine, key: &str) -> Arc<Keys> {

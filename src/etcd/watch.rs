@@ -5,8 +5,13 @@
 //! [`feed`](super::feed); the stream reads older ones itself. A client that stops reading blocks only its own stream,
 //! which resumes later. The client is notified if the missed revisions were compacted. A blocked stream keeps old
 //! versions in memory, so it is closed after a minute if the keys are large.
+//!
+//! While the task waits for work, the feed has its watches, and sends them small responses itself (`resting`).
 
+mod resting;
 mod watcher;
+
+pub(crate) use resting::{Responses, Resting};
 
 use super::errors::{to_status, COMPACTED, NO_LEADER, STALLED, STOPPED};
 use super::feed::{Feed, News, Subscription};
@@ -57,16 +62,21 @@ struct Watching {
     feed: Subscription,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
-    answers: mpsc::Sender<Result<Outgoing<WatchResponse>, Status>>,
+    answers: Answers,
     requires_leader: bool,
 }
 
-type Place<'a> = mpsc::Permit<'a, Result<Outgoing<WatchResponse>, Status>>;
+type Answer = Result<Arc<Outgoing<WatchResponse>>, Status>;
+type Answers = mpsc::Sender<Answer>;
 
-/// What a stream must react to, besides changes to keys.
+/// What a stream must react to.
 enum Signal {
+    /// `None` if the feed has left the stream out.
+    News(Option<News>),
     Request(WatchRequest),
     PermissionsChanged,
+    /// The leader may have gone or come, or a time has passed.
+    Check,
     ClientGone,
     NodeStopped,
 }
@@ -112,7 +122,12 @@ impl Watching {
         let permissions = unfold(service.access().access_changes(), |mut changes| async move {
             changes.changed().await.ok().map(|()| (Signal::PermissionsChanged, changes))
         });
+        let leader = unfold(self.requires_leader.then(|| self.feed.leader_changes()), |changes| async move {
+            let mut changes = changes?;
+            changes.changed().await.ok().map(|()| (Signal::Check, Some(changes)))
+        });
         select_all([
+            leader.boxed(),
             // A client that has closed its sending side still receives events.
             requests.map(|request| request.map_or(Signal::ClientGone, Signal::Request)).boxed(),
             once(async move { answers.closed().await }).map(|()| Signal::ClientGone).boxed(),
@@ -122,39 +137,34 @@ impl Watching {
     }
 
     async fn serve(mut self, requests: Streaming<WatchRequest>) -> Ended {
-        let (mut view, mut signals) = (self.keys.follow(), self.signals(requests));
+        let mut signals = self.signals(requests);
         let mut progress = Instant::now() + PROGRESS_EVERY;
         let mut timer = pin!(tokio::time::sleep_until(progress));
-        let (mut leaderless_since, mut check): (Option<Instant>, _) = (None, Instant::now() + LEADERLESS);
+        let mut leaderless_since: Option<Instant> = None;
         loop {
             let leaderless = leaderless_since.filter(|_| self.requires_leader).map(|since| since + LEADERLESS);
-            // A replica that stalls publishes no view.
-            let wakes = leaderless.or(self.requires_leader.then_some(check)).map_or(progress, |at| at.min(progress));
+            let wakes = leaderless.map_or(progress, |at| at.min(progress));
             if timer.deadline() != wakes {
                 timer.as_mut().reset(wakes);
             }
-            let step = tokio::select! {
+            self.rest();
+            let signal = tokio::select! {
                 biased;
-                Some(signal) = signals.next() => match signal {
-                    Signal::Request(request) => self.asked(request).await,
-                    Signal::PermissionsChanged => self.judge_all().await,
-                    Signal::ClientGone => Err(Ended(None)),
-                    Signal::NodeStopped => Err(Ended(Some(STOPPED.into()))),
-                },
-                news = self.feed.news.recv() => match news {
-                    Some(news) => self.tell(&news).await,
-                    None => self.read_missed().await.map(drop),
-                },
-                changed = view.changed(), if self.requires_leader => match changed {
-                    Ok(()) => Ok(()),
-                    Err(_) => Err(Ended(Some(STOPPED.into()))),
-                },
-                () = &mut timer => Ok(()),
+                Some(signal) = signals.next() => signal,
+                news = self.feed.news.recv() => Signal::News(news),
+                () = &mut timer => Signal::Check,
+            };
+            self.wake();
+            let step = match signal {
+                Signal::News(Some(news)) => self.tell(&news).await,
+                Signal::News(None) => self.read_missed().await.map(drop),
+                Signal::Request(request) => self.asked(request).await,
+                Signal::PermissionsChanged => self.judge_all().await,
+                Signal::Check => Ok(()),
+                Signal::ClientGone => Err(Ended(None)),
+                Signal::NodeStopped => Err(Ended(Some(STOPPED.into()))),
             };
             let now = Instant::now();
-            if now >= check {
-                check = now + LEADERLESS;
-            }
             leaderless_since = if self.keys.follows_leader() { None } else { leaderless_since.or(Some(now)) };
             let step = match step {
                 Ok(()) if leaderless.is_some_and(|at| now >= at) && leaderless_since.is_some() => {
@@ -172,18 +182,27 @@ impl Watching {
         }
     }
 
-    async fn send(&self, answer: WatchResponse) -> Result<(), Ended> {
-        self.send_reserved((answer, None)).await
+    fn rest(&mut self) {
+        let watchers = std::mem::take(&mut self.watchers);
+        self.feed.rest(Resting { keys: self.keys.clone(), answers: self.answers.clone(), watchers });
     }
 
-    async fn send_reserved(&self, outgoing: Outgoing<WatchResponse>) -> Result<(), Ended> {
-        let places = if outgoing.0.events.len() > QUEUED_EVENTS_MAX { ANSWERS_QUEUED_MAX } else { 1 };
+    fn wake(&mut self) {
+        self.watchers = self.feed.wake().expect("it has rested").watchers;
+    }
+
+    async fn send(&self, answer: WatchResponse) -> Result<(), Ended> {
+        self.send_reserved(Outgoing::new(answer, None)).await
+    }
+
+    async fn send_reserved(&self, outgoing: Arc<Outgoing<WatchResponse>>) -> Result<(), Ended> {
+        let places = if outgoing.message.events.len() > QUEUED_EVENTS_MAX { ANSWERS_QUEUED_MAX } else { 1 };
         self.await_room(places).await?.send(Ok(outgoing));
         Ok(())
     }
 
     /// Waits until the queue has so many free places, and returns one.
-    async fn await_room(&self, places: usize) -> Result<Place<'_>, Ended> {
+    async fn await_room(&self, places: usize) -> Result<mpsc::Permit<'_, Answer>, Ended> {
         let mut free = match self.answers.try_reserve_many(places) {
             Ok(free) => free,
             Err(_) if self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64 => {
@@ -279,9 +298,7 @@ impl Watching {
     /// Whether a watch still has its right. Otherwise it is cancelled.
     async fn judge(&mut self, id: i64) -> Result<bool, Ended> {
         let Some(watcher) = self.watchers.get(&id) else { return Ok(true) };
-        let permitted =
-            self.keys.service().access().permit_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
-        let Err(refused) = permitted else { return Ok(true) };
+        let Err(refused) = watcher.permit(self.keys.service()) else { return Ok(true) };
         self.forget(id);
         let (cancel_reason, about) = (Watching::cancel_reason(refused)?, self.about(id, &self.keys.local()));
         self.send(WatchResponse { canceled: true, cancel_reason, ..about }).await.map(|()| false)
@@ -377,7 +394,7 @@ impl Watching {
             let header = about.header.map(|header| ResponseHeader { revision: through, ..header });
             let memory = memory.map(Arc::new);
             for part in parts(WatchResponse { header, events, ..about }, watcher.in_fragments) {
-                self.send_reserved((part, memory.clone())).await?;
+                self.send_reserved(Outgoing::new(part, memory.clone())).await?;
             }
         }
         Ok(())

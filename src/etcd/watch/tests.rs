@@ -6,7 +6,7 @@ use balsa_common::wire::etcd::etcdserverpb::{request_op, DeleteRangeRequest, Put
 use balsa_server::stub::serving::{exhaust, ServingNode};
 use balsa_server::stub::{at_once, settle};
 
-type Heard = mpsc::Receiver<Result<Outgoing<WatchResponse>, Status>>;
+type Heard = mpsc::Receiver<Answer>;
 
 /// A stream without watches, of whose answers so many can wait.
 fn watching(keys: &LocalKeys, queued_max: usize) -> (Watching, Heard) {
@@ -21,7 +21,8 @@ async fn put(keys: &LocalKeys, key: &'static str) {
 }
 
 /// Its watch, its revision and the number of its events.
-fn outline((answer, _): Outgoing<WatchResponse>) -> (i64, i64, usize) {
+fn outline(outgoing: Arc<Outgoing<WatchResponse>>) -> (i64, i64, usize) {
+    let answer = &outgoing.message;
     (answer.watch_id, answer.header.unwrap().revision, answer.events.len())
 }
 
@@ -34,7 +35,7 @@ async fn progress_is_for_watches_that_asked_have_begun_and_were_told_nothing_sin
         [("busy", true, 0), ("quiet", true, 0), ("quiet", false, 0), ("quiet", true, 9)]
     {
         let watch = WatchCreateRequest { key: key.into(), progress_notify, start_revision, ..Default::default() };
-        assert!(stream.create(watch).await.is_ok() && heard.try_recv().unwrap().unwrap().0.created);
+        assert!(stream.create(watch).await.is_ok() && heard.try_recv().unwrap().unwrap().message.created);
     }
     put(&keys, "busy").await;
     for expected in [[(0, 2, 1), (1, 2, 0)], [(0, 2, 0), (1, 2, 0)]] {
@@ -85,6 +86,71 @@ async fn the_events_of_a_wide_deletion_wait_for_memory_and_keep_it_until_they_ar
     drop(taken);
     assert!(telling.await.is_ok());
     let response = heard.try_recv().unwrap().unwrap();
-    assert!(before - budgets.key_responses.available() >= size_of_val(&response.0.events[..]));
+    assert!(before - budgets.key_responses.available() >= size_of_val(&response.message.events[..]));
     assert_eq!((outline(response), budgets.key_responses.available()), ((0, 3, count), before));
+}
+
+/// A stream with one watch, which rests.
+async fn resting(
+    present: &std::sync::Mutex<std::sync::Weak<Feed>>,
+    keys: &LocalKeys,
+    watch: WatchCreateRequest,
+) -> (Watching, Heard) {
+    let (stream, mut heard) = watching(keys, 1);
+    let mut stream = Watching { feed: Feed::subscribe(present, keys), ..stream };
+    assert!(stream.create(watch).await.is_ok() && heard.try_recv().unwrap().unwrap().message.created);
+    stream.rest();
+    (stream, heard)
+}
+
+#[tokio::test]
+async fn resting_streams_share_a_response_only_if_their_watches_are_alike() {
+    let (stub, present) = (ServingNode::with_keys(1).await, Default::default());
+    let keys = stub.keys().await;
+    put(&keys, "a").await;
+    let plain = WatchCreateRequest { key: "a".into(), ..Default::default() };
+    let mut streams = Vec::new();
+    for watch in [
+        plain.clone(),
+        WatchCreateRequest { range_end: "b".into(), ..plain.clone() },
+        WatchCreateRequest { prev_kv: true, ..plain.clone() },
+        WatchCreateRequest { watch_id: 7, ..plain.clone() },
+        WatchCreateRequest { filters: vec![FilterType::Noput as i32], ..plain.clone() },
+        WatchCreateRequest { start_revision: 4, ..plain.clone() },
+    ] {
+        streams.push(resting(&present, &keys, watch).await);
+    }
+    put(&keys, "a").await;
+    settle().await;
+    let heard = Vec::from_iter(streams.iter_mut().map(|(_, heard)| heard.try_recv().ok().map(Result::unwrap)));
+    let [Some(first), Some(alike), Some(with_previous), Some(numbered), None, None] = &heard[..] else {
+        panic!("only the first four are told");
+    };
+    assert!(Arc::ptr_eq(first, alike));
+    assert_eq!([first, with_previous].map(|it| it.message.events[0].prev_kv.is_some()), [false, true]);
+    assert_eq!([first, numbered].map(|it| outline(it.clone())), [(0, 3, 1), (7, 3, 1)]);
+}
+
+#[tokio::test]
+async fn no_change_overtakes_one_that_was_left_to_the_task() {
+    let (stub, present) = (ServingNode::with_keys(1).await, Default::default());
+    let keys = stub.keys().await;
+    let watch = WatchCreateRequest { key: "a".into(), ..Default::default() };
+    let (mut stream, mut heard) = resting(&present, &keys, watch).await;
+    // The queue has room for the first only.
+    for _ in 0..2 {
+        put(&keys, "a").await;
+        settle().await;
+    }
+    assert_eq!(outline(heard.try_recv().unwrap().unwrap()), (0, 2, 1));
+    for revision in [3, 4] {
+        put(&keys, "a").await;
+        settle().await;
+        assert!(heard.try_recv().is_err(), "revision {revision} is still with the task");
+        stream.wake();
+        let news = stream.feed.news.try_recv().unwrap();
+        assert!(stream.tell(&news).await.is_ok());
+        stream.rest();
+        assert_eq!(outline(heard.try_recv().unwrap().unwrap()), (0, revision, 1));
+    }
 }

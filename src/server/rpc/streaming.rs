@@ -10,23 +10,46 @@ use tonic::{Response, Status};
 
 type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
-/// A message, and the memory that was reserved for it, if any. That is released once the message is encoded.
-pub type Outgoing<M> = (M, Option<Arc<Reservation>>);
+type Queue<M> = Messages<Arc<Outgoing<M>>>;
+
+/// A message for one stream or for many. It is encoded only once.
+pub struct Outgoing<M> {
+    pub message: M,
+    /// What was reserved for it. That is released once the message is encoded.
+    pub memory: Option<Arc<Reservation>>,
+    #[cfg(not(madsim))]
+    framed: std::sync::OnceLock<bytes::Bytes>,
+}
+
+impl<M> Outgoing<M> {
+    pub fn new(message: M, memory: Option<Arc<Reservation>>) -> Arc<Outgoing<M>> {
+        Arc::new(Outgoing {
+            message,
+            memory,
+            #[cfg(not(madsim))]
+            framed: std::sync::OnceLock::new(),
+        })
+    }
+}
+
+fn unencoded<M: Clone + Send + Sync + 'static>(queue: Queue<M>) -> Messages<M> {
+    queue.map_ok(|outgoing| outgoing.message.clone()).boxed()
+}
 
 /// A large message waits for `memory` before it is encoded.
-pub fn respond<M: prost::Message + 'static>(
+pub fn respond<M: prost::Message + Clone + 'static>(
     messages: Messages<M>,
     memory: Option<(Budget, Account)>,
 ) -> Response<Messages<M>> {
-    respond_reserved(messages.map_ok(|message| (message, None)).boxed(), memory)
+    respond_reserved(messages.map_ok(|message| Outgoing::new(message, None)).boxed(), memory)
 }
 
 #[cfg(madsim)]
-pub fn respond_reserved<M: 'static>(
-    messages: Messages<Outgoing<M>>,
+pub fn respond_reserved<M: Clone + Send + Sync + 'static>(
+    messages: Queue<M>,
     _: Option<(Budget, Account)>,
 ) -> Response<Messages<M>> {
-    Response::new(messages.map_ok(|(message, _)| message).boxed())
+    Response::new(unencoded(messages))
 }
 
 #[cfg(not(madsim))]
@@ -53,14 +76,14 @@ mod encoded {
     struct Diverted(Arc<dyn Fn() -> Body + Send + Sync>);
 
     /// Like [`respond`], but a message that has reserved its own memory does not wait for more.
-    pub fn respond_reserved<M: Message + 'static>(
-        messages: Messages<Outgoing<M>>,
+    pub fn respond_reserved<M: Message + Clone + 'static>(
+        messages: Queue<M>,
         memory: Option<(Budget, Account)>,
     ) -> Response<Messages<M>> {
         let shared = Arc::new(Mutex::new(Some(messages)));
         let take = move || shared.lock().ok().and_then(|mut it| it.take()).unwrap_or_else(|| stream::empty().boxed());
-        let plain = stream::iter(std::iter::once_with(take.clone())).flatten().map_ok(|(message, _)| message);
-        let mut response = Response::new(plain.boxed());
+        let plain = stream::iter(std::iter::once_with(take.clone())).flatten();
+        let mut response = Response::new(unencoded(plain.boxed()));
         response.extensions_mut().insert(Diverted(Arc::new(move || {
             let encoder = Encoder { messages: take(), peeked: None, memory: memory.clone() };
             Body::new(StreamBody::new(
@@ -79,8 +102,8 @@ mod encoded {
     }
 
     struct Encoder<M> {
-        messages: Messages<Outgoing<M>>,
-        peeked: Option<Option<Result<Outgoing<M>, Status>>>,
+        messages: Queue<M>,
+        peeked: Option<Option<Result<Arc<Outgoing<M>>, Status>>>,
         memory: Option<(Budget, Account)>,
     }
 
@@ -90,12 +113,12 @@ mod encoded {
                 Some(next) => next,
                 None => self.messages.next().await,
             };
-            let (first, mut reserved) = match next.unwrap_or_else(|| Err(Status::ok(""))) {
-                Ok(message) => message,
+            let mut last = match next.unwrap_or_else(|| Err(Status::ok(""))) {
+                Ok(first) => first,
                 Err(status) => return (trailers(&status), None),
             };
             // `metering` counts the frame from its return on.
-            let len = first.encoded_len();
+            let (mut len, mut reserved) = (last.framed_len(), last.memory.clone());
             if let Some((budget, account)) = self.memory.as_ref().filter(|_| len > BATCH_BYTES) {
                 while reserved.is_none() {
                     reserved = budget.take(account, len).await.ok().map(Arc::new);
@@ -103,17 +126,43 @@ mod encoded {
                 budget.await_turn(len).await;
             }
             let mut frame = Vec::new();
-            append(&first, &mut frame);
-            while frame.len() < BATCH_BYTES && self.peeked.is_none() {
+            while len < BATCH_BYTES && self.peeked.is_none() {
                 match self.messages.next().now_or_never() {
-                    Some(Some(Ok((message, _)))) if message.encoded_len() <= BATCH_BYTES => {
-                        append(&message, &mut frame)
+                    Some(Some(Ok(next))) if next.framed_len() <= BATCH_BYTES => {
+                        len += next.framed_len();
+                        std::mem::replace(&mut last, next).append_to(&mut frame);
                     }
                     Some(other) => self.peeked = Some(other),
                     None => break,
                 }
             }
+            if frame.is_empty() {
+                return (Ok(Frame::data(last.framed())), Some(self));
+            }
+            last.append_to(&mut frame);
             (Ok(Frame::data(frame.into())), Some(self))
+        }
+    }
+
+    impl<M: Message> Outgoing<M> {
+        fn framed_len(&self) -> usize {
+            self.framed.get().map_or_else(|| PREFIX_LEN + self.message.encoded_len(), Bytes::len)
+        }
+
+        fn framed(&self) -> Bytes {
+            let encode = || {
+                let mut frame = Vec::new();
+                append(&self.message, &mut frame);
+                frame.into()
+            };
+            self.framed.get_or_init(encode).clone()
+        }
+
+        fn append_to(self: Arc<Self>, frame: &mut Vec<u8>) {
+            match Arc::strong_count(&self) {
+                1 => append(&self.message, frame),
+                _ => frame.extend_from_slice(&self.framed()),
+            }
         }
     }
 
