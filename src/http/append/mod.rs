@@ -83,6 +83,8 @@ struct Routing {
 struct Plan {
     /// Of each record, with its offset within its batch.
     places: Vec<Place>,
+    /// An index refuses these, unless they are a retry. They go first, so that a refused request appends nothing.
+    misplaced: Vec<PreparedBatch>,
     batches: Vec<PreparedBatch>,
 }
 
@@ -115,7 +117,12 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     let body = receive(&service, Traffic::Records, body, REQUEST_BYTES_MAX).await?;
     let body = Arc::new(if is_compressed { gzip::decompress(&service, body).await? } else { body });
     let records = parse(&service, input, body.clone(), &encoders).await?;
-    let fingerprint = identity.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
+    let mut fingerprint = identity.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
+    if must_name {
+        // Otherwise a partition would take a different share of the records for a retry.
+        let parts = [&fingerprint.to_le_bytes()[..], &partitions.to_le_bytes(), &[partitioner as u8]];
+        fingerprint = IdempotencyKey::of(parts).to_number();
+    }
     service.quotas().await_quota_briefly(QuotaKind::Produce, records.iter().map(input::stored_bytes).sum()).await?;
 
     // The retry of an idempotent request must find the same partition.
@@ -128,13 +135,13 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
         expects_offset: conditions.expected_offset.is_some(),
     };
     // Before the claim, so that a refused request does not use up its key.
-    let mut plan = routing.plan(&service, &topic, &records).await?;
+    let mut plan = routing.plan(&service, &first, &records).await?;
     let mut id = identity.map(|identity| identity.to_id(fingerprint));
     if let Some(RetryIdentity::Key(key)) = identity {
         let Claim { fingerprint, partitions } =
             claim(&service, (&topic, partitioner), key, fingerprint, format, &encoders).await?;
         if partitions != routing.partitions {
-            plan = Routing { partitions, ..routing }.plan(&service, &topic, &records).await?;
+            plan = Routing { partitions, ..routing }.plan(&service, &first, &records).await?;
         }
         // A partition may remember a key for longer than its claim lasts, and must not take new records for a retry.
         let key = IdempotencyKey::of([&key.0[..], &fingerprint.to_le_bytes()]);
@@ -154,6 +161,7 @@ async fn partitioning(
 ) -> Result<(u32, Partitioner), Failure> {
     let (count, partitioner) = (first.topic_partitions(), first.partitioner());
     match named {
+        _ if first.is_indexed() && !must_name => Ok((count, partitioner)),
         (Some(0), _) => Err(Failure::invalid("partitions must be at least 1")),
         (None, _) | (_, None) if must_name => Err(Failure::invalid(format!(
             "a request in a session must name its partition, or how to choose it: add partitions={count}&partitioner={partitioner}"
@@ -221,7 +229,7 @@ async fn claim(
 }
 
 impl Routing {
-    async fn plan(&self, service: &Service, topic: &str, records: &[PlainRecord]) -> Result<Plan, Failure> {
+    async fn plan(&self, service: &Service, first: &Target, records: &[PlainRecord]) -> Result<Plan, Failure> {
         let (mut plan, mut shares) = (Plan::default(), BTreeMap::<u32, Vec<PlainRecord>>::new());
         for record in records {
             let of_key = || record.key.as_ref().map(|key| self.partitioner.partition(key, self.partitions));
@@ -234,8 +242,13 @@ impl Routing {
         if self.expects_offset && (shares.len() > 1 || !is_chosen) {
             return Err(Failure::invalid("expected_offset applies to one partition; add the parameter partition"));
         }
+        let is_outdated = first.is_indexed()
+            && (self.partitions, self.partitioner) != (first.topic_partitions(), first.partitioner());
         for (partition, records) in shares {
-            plan.batches.push(service.appends().prepare(topic, partition, records).await?);
+            let mut keys = records.iter().filter_map(|record| record.key.as_ref());
+            let is_misplaced = is_outdated && keys.any(|key| first.partition_of(key) != partition);
+            let batch = service.appends().prepare(first.name().0, partition, records).await?;
+            if is_misplaced { &mut plan.misplaced } else { &mut plan.batches }.push(batch);
         }
         Ok(plan)
     }
@@ -244,19 +257,24 @@ impl Routing {
 async fn append_all(
     service: &Service,
     first: &Target,
-    Plan { mut places, batches }: Plan,
+    Plan { mut places, misplaced, batches }: Plan,
     id: Option<RequestId>,
     conditions: &Conditions,
 ) -> Result<Appended, Failure> {
-    let appends = batches.into_iter().map(|batch| service.appends().append_prepared(batch, id, conditions.clone()));
-    let (mut receipts, mut errors) = (BTreeMap::new(), Vec::new());
-    for outcome in join_all(appends).await {
-        match outcome {
-            Ok(done) => drop(receipts.insert(done.acknowledgement.receipt.partition, done.acknowledgement.receipt)),
-            Err(error) => errors.push(error),
+    let (count, mut receipts, mut errors) = (misplaced.len() + batches.len(), BTreeMap::new(), Vec::new());
+    for together in [misplaced, batches] {
+        let appends =
+            together.into_iter().map(|batch| service.appends().append_prepared(batch, id, conditions.clone()));
+        for outcome in join_all(appends).await {
+            match outcome {
+                Ok(done) => drop(receipts.insert(done.acknowledgement.receipt.partition, done.acknowledgement.receipt)),
+                Err(error) => errors.push(error),
+            }
+        }
+        if !errors.is_empty() {
+            break;
         }
     }
-    let count = receipts.len() + errors.len();
     match errors.into_iter().max_by_key(ServiceError::may_have_happened) {
         Some(error) if receipts.is_empty() => Err(error.into()),
         Some(error) => {

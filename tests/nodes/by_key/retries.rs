@@ -86,3 +86,21 @@ async fn a_sessions_retry_is_recognised_after_the_partitioner_has_changed() {
     assert!((0..8).all(|key| post(key, routing).json()["repeated"] == true));
     assert_eq!(done(&cluster, "read t").lines().count(), 8);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_with_an_outdated_partitioner_appends_all_of_its_records_or_none() {
+    let cluster = Cluster::start("session-outdated", 1).await;
+    done(&cluster, "topic create t --partitions 4 --index=crc32");
+    let post = |sequence: usize, partitioner: &str| {
+        let lines = String::from_iter((0..3).map(|it| format!("{{\"key\":\"{sequence}-{it}\",\"value\":\"v\"}}\n")));
+        let headers = ["balsa-session: s", &format!("balsa-sequence: {sequence}")];
+        let path = format!("t/records?format=records&partitions=4&partitioner={partitioner}");
+        send(&cluster, "POST", &path, &headers, &lines).status
+    };
+    for sequence in 1..=20 {
+        // Now and then both partitioners agree on all keys.
+        let statuses = [post(sequence, "murmur2"), post(sequence, "crc32")];
+        assert!([[400, 200], [200, 422]].contains(&statuses), "{statuses:?}");
+    }
+    assert_eq!(done(&cluster, "read t").lines().count(), 60);
+}
