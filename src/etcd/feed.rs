@@ -56,7 +56,7 @@ pub(super) fn in_order<'a>(by_key: &'a Changes, matching: &Range<usize>) -> Vec<
 pub(super) struct Feed {
     replica: (GroupId, ReplicaId),
     watched: Mutex<Watched>,
-    /// Changes while the replica follows no leader, and once more when it does again.
+    /// Changes while the replica follows no leader, and when it follows a new one.
     leader_changes: watch::Sender<()>,
 }
 
@@ -123,13 +123,13 @@ impl Feed {
 
 /// Runs until nobody watches, or the replica is gone or paused. Clients then resume their watches.
 async fn follow(feed: Weak<Feed>, keys: LocalKeys) {
-    let (mut view, mut was_leaderless) = (keys.follow(), true);
+    let (mut view, mut led_term) = (keys.follow(), None);
     // A replica that lags may publish no view.
     while !keys.is_paused() && !matches!(tokio::time::timeout(LAG_CHECK_INTERVAL, view.changed()).await, Ok(Err(_))) {
         let Some(feed) = feed.upgrade() else { return };
         feed.watched().advance_to(&keys.local());
-        let is_leaderless = !keys.follows_leader();
-        if std::mem::replace(&mut was_leaderless, is_leaderless) || is_leaderless {
+        let now_led = keys.follows_leader().then(|| keys.term());
+        if std::mem::replace(&mut led_term, now_led) != now_led || now_led.is_none() {
             feed.leader_changes.send_replace(());
         }
     }

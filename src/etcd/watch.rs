@@ -298,7 +298,9 @@ impl Watching {
     /// Whether a watch still has its right. Otherwise it is cancelled.
     async fn judge(&mut self, id: i64) -> Result<bool, Ended> {
         let Some(watcher) = self.watchers.get(&id) else { return Ok(true) };
-        let Err(refused) = watcher.permit(self.keys.service()) else { return Ok(true) };
+        let permitted =
+            self.keys.service().access().permit_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
+        let Err(refused) = permitted else { return Ok(true) };
         self.forget(id);
         let (cancel_reason, about) = (Watching::cancel_reason(refused)?, self.about(id, &self.keys.local()));
         self.send(WatchResponse { canceled: true, cancel_reason, ..about }).await.map(|()| false)

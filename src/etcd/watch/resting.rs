@@ -7,6 +7,7 @@ use super::watcher::{Collected, Watcher};
 use super::{Answers, QUEUED_EVENTS_MAX};
 use crate::feed::{self, Changes};
 use crate::header;
+use balsa_common::access::Operation;
 use balsa_common::wire::etcd::etcdserverpb::WatchResponse;
 use balsa_server::budget::SMALL_CLAIM_BYTES;
 use balsa_server::rpc::streaming::Outgoing;
@@ -69,7 +70,9 @@ impl Resting {
     pub fn tell(&mut self, id: i64, matching: &Range<usize>, responses: &mut Responses<'_>) -> bool {
         let Some(watcher) = self.watchers.get_mut(&id) else { return false };
         let starts_later = watcher.next > responses.told + 1;
-        if starts_later || matching.len() > QUEUED_EVENTS_MAX || watcher.permit(self.keys.service()).is_err() {
+        let may_read =
+            self.keys.service().access().has_on_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
+        if starts_later || matching.len() > QUEUED_EVENTS_MAX || !may_read {
             return false;
         }
         match responses.of(id, watcher, matching, &self.keys) {

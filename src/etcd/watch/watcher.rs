@@ -1,9 +1,8 @@
 //! One watch, and the events of its next response.
 
-use balsa_common::access::Operation;
 use balsa_common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX};
 use balsa_common::wire::etcd::mvccpb::{event::EventType, Event};
-use balsa_server::service::{ResponseSize, Service, ServiceError};
+use balsa_server::service::ResponseSize;
 use balsa_state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
 use prost::Message;
@@ -46,10 +45,6 @@ impl ResponseSize for Collected {
 }
 
 impl Watcher {
-    pub fn permit(&self, service: &Service) -> Result<(), ServiceError> {
-        service.access().permit_keys(Operation::Read, &self.range.start, &self.range_end)
-    }
-
     /// Whether reading on leads through a revision with too many changes for a network thread.
     pub fn meets_wide_revision(&self, keys: &Keys) -> bool {
         let mut changes = keys.changes_from(self.next);

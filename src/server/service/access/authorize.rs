@@ -61,6 +61,13 @@ impl AccessControl<'_> {
         Err(cause.into())
     }
 
+    /// Whether [`AccessControl::enforce`] would neither refuse nor count a refusal. It records nothing itself.
+    pub(super) fn is_granted(self, wanted: impl FnOnce() -> Permission) -> bool {
+        let access = self.applied_access();
+        self.service.caller.missing_login(&access).is_none()
+            && (!access.is_in_use() || self.judge(&access, &wanted()).is_ok())
+    }
+
     /// Lets the caller do something to a topic or a consumer group, whether that exists or not.
     ///
     /// # Errors

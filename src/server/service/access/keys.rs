@@ -19,7 +19,13 @@ impl AccessControl<'_> {
         self.enforce(|access| access.is_on_for(Kind::Keys), wanted)
     }
 
-    /// The same for all keys there can be.
+    /// Whether [`AccessControl::permit_keys`] would have no objection, even if permissions were on.
+    #[must_use]
+    pub fn has_on_keys(self, operation: Operation, start: &[u8], end: &[u8]) -> bool {
+        self.is_granted(|| Permission::keys(operation, Names::from_range(start, end)))
+    }
+
+    /// Lets the caller do something to all keys there can be.
     ///
     /// # Errors
     /// As [`AccessControl::permit`].
