@@ -219,6 +219,20 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::PROMISE_BEFORE_SYNC,
     },
     Plant {
+        name: "sync-acknowledges-the-next-write",
+        what: "after a sync, a node also acknowledges the entries of the group commit that is written next",
+        incident: "no known incident: one sync releases the responses of all Raft groups",
+        worlds: BOTH,
+        found_by: rule::PROMISE_BEFORE_SYNC,
+    },
+    Plant {
+        name: "waiting-append-counted-as-acknowledged",
+        what: "a leader counts entries towards a majority that still wait to be sent to a spare follower",
+        incident: "no known incident: a follower that a majority does not need gets its entries later",
+        worlds: BOTH,
+        found_by: rule::COMMITTED_CHANGED,
+    },
+    Plant {
         name: "message-before-vote-synced",
         what: "a candidate asks for votes before its own is synced: after a crash it can vote for another in that term",
         incident: "raft-rs, asynchronous Ready, 2020: a non-leader's messages must wait for the disk",
