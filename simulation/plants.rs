@@ -223,14 +223,14 @@ pub const PLANTS: &[Plant] = &[
         what: "after a sync, a node also acknowledges the entries of the group commit that is written next",
         incident: "no known incident: one sync releases the responses of all Raft groups",
         worlds: BOTH,
-        found_by: rule::PROMISE_BEFORE_SYNC,
+        found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "waiting-append-counted-as-acknowledged",
         what: "a leader counts entries towards a majority that still wait to be sent to a spare follower",
         incident: "no known incident: a follower that a majority does not need gets its entries later",
         worlds: BOTH,
-        found_by: rule::COMMITTED_CHANGED,
+        found_by: rule::COMMIT_UNSAFE,
     },
     Plant {
         name: "message-before-vote-synced",

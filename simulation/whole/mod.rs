@@ -67,6 +67,7 @@ pub const ONCE_FAILED: &[(u64, &str)] = &[
     (11, "the same"),
     (15, "a failed producer delivered what waited before what was under way"),
     (21, "the same"),
+    (17, "a replica moved away just after an erasure, and left the erased values in its node's journal"),
     (
         145,
         "a group that slept was woken by a change of its members, and stamped it with the time at which it fell asleep",

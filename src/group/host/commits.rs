@@ -61,11 +61,11 @@ impl GroupCommits {
         self.number
     }
 
-    /// Adds a replica's tombstone to it.
-    pub fn remove(&mut self, removal: Removal) {
+    /// Adds a replica's tombstone to it. With `erases`, the journal then overwrites the replica's entries.
+    pub fn remove(&mut self, removal: Removal, erases: bool) {
         let Removal { group, generation, .. } = removal;
         self.removing.entry(self.number).or_default().push(removal);
-        self.writes.push(GroupWrite { group, generation, removed: true, ..GroupWrite::default() });
+        self.writes.push(GroupWrite { group, generation, removed: true, erases, ..GroupWrite::default() });
     }
 
     /// Number of the next one.
@@ -135,7 +135,7 @@ mod tests {
     fn a_report_concerns_those_whose_writes_it_covers_each_once() {
         let mut commits = GroupCommits::default();
         assert_eq!([write(7), write(7)].map(|one| commits.add(one)), [0, 0]);
-        commits.remove(Removal { group: GroupId(8), generation: 1, new_owner: None });
+        commits.remove(Removal { group: GroupId(8), generation: 1, new_owner: None }, false);
         assert_eq!(commits.take(1).map(|(number, writes)| (number, writes.len())), Some((0, 3)));
         assert!(commits.take(1).is_none(), "there is nothing to write");
         assert_eq!((commits.add(write(9)), commits.next()), (1, 1));

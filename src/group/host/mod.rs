@@ -458,13 +458,14 @@ impl<S: StateMachine> Host<S> {
         debug!(self.node.log, "replica removed"; "group" => %group);
         shell.observe(group, Observed::Removed);
         let hosted = self.groups.remove(&group);
+        let erases = hosted.as_ref().is_some_and(|hosted| hosted.is_compacted());
         self.node.tombstones.insert(group, generation);
         self.node.refused_room.remove(&group);
         self.node.quiesced_without_member.remove(&group);
         for (token, answer) in hosted.into_iter().flat_map(|hosted| hosted.abandon()) {
             shell.answer(token, answer, None);
         }
-        self.node.commits.remove(removal);
+        self.node.commits.remove(removal, erases);
     }
 
     /// Does something to a group, which is looked at in this turn. `None` if it isn't hosted here.

@@ -31,6 +31,12 @@ impl<S: StateMachine> Hosted<S> {
         self.journal_erasure != agreed
     }
 
+    /// Whether a pass has run. A replica that leaves can no longer follow an erasure, so all of its entries must go.
+    pub(super) fn is_compacted(&self) -> bool {
+        let needed = self.replica.needed();
+        needed != needed.offset.into()
+    }
+
     pub(super) fn hold_files(&mut self, node: &mut Common) {
         if !node.reserve_reached && !node.lacks_space {
             self.files_held_until = Some(node.tick + HOLD_ROUNDS * node.options.reclaim_ticks);
