@@ -7,6 +7,7 @@
 //! no traversal.
 
 mod builder;
+mod difference;
 
 pub use builder::MapBuilder;
 

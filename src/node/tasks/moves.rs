@@ -33,6 +33,8 @@ const PLANNED_AT_ONCE: usize = 64;
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// The same while nothing is to be done.
 const LOOK_WHEN_QUIET: Duration = Duration::from_secs(2);
+/// A look visits all partitions. With this pause, a series of changes takes the same share of the CPU in a large cluster.
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// A node that does not answer, or has no room, for so long holds up nobody.
 const AWAY_AFTER: Duration = Duration::from_secs(60);
@@ -76,7 +78,11 @@ impl LeaderTask for Moves {
             return Next::Now;
         }
         // A thousand new leaders report one by one: they are looked at together.
-        Next::OnChange { earliest: LOOK_AGAIN, latest: if planned || under_way { LOOK_AGAIN } else { LOOK_WHEN_QUIET } }
+        if planned || under_way {
+            return Next::OnChange { earliest: LOOK_AGAIN, latest: LOOK_AGAIN };
+        }
+        let pause = PAUSE_PER_PARTITION * tick.catalog.partition_count() as u32;
+        Next::OnChange { earliest: pause.clamp(LOOK_AGAIN, LOOK_WHEN_QUIET), latest: LOOK_WHEN_QUIET }
     }
 }
 

@@ -40,6 +40,9 @@ use tokio::time::Instant;
 const SET_ASIDE_TRIES: u32 = 70;
 /// Leaders reported at a time.
 const REPORTS_AT_A_TIME: usize = 64;
+/// With more partitions, a round looks at all of them only once in [`FULL_LOOK_EVERY`], and otherwise at the changed ones.
+const ALWAYS_LOOKED_AT_MAX: usize = if cfg!(madsim) { 8 } else { 256 };
+const FULL_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Index and term of every group's first base. Not zero, so that an empty replica never replays the first
 /// configuration.
@@ -87,7 +90,11 @@ struct Progress {
     to_report: BTreeMap<GroupId, Term>,
     /// When it last looked whether the disk has room for what replicas left.
     looked: Instant,
-    /// The catalog by which the log names groups.
+    /// When it last looked at all partitions.
+    looked_at_all: Option<Instant>,
+    /// A later round has looked only at the changed ones. Others may depend on the changes, so a full look must follow.
+    owes_full_look: bool,
+    /// The catalog that it followed last. The log names groups by it.
     named_by: Arc<Catalog>,
     backoff: Backoff,
 }
@@ -99,6 +106,8 @@ impl Progress {
             opening: BTreeSet::new(),
             to_report: BTreeMap::new(),
             looked: Instant::now(),
+            looked_at_all: None,
+            owes_full_look: false,
             named_by,
             backoff: Backoff::REQUEST,
         }
@@ -157,12 +166,20 @@ impl Reconciler {
 
     /// One round. Returns how soon the next one is due if nothing happens.
     async fn reconcile(&mut self, progress: &mut Progress) -> Option<Duration> {
-        let Progress { seen, opening, to_report, looked, named_by, backoff } = progress;
+        let Progress { seen, opening, to_report, looked, looked_at_all, owes_full_look, named_by, backoff } = progress;
         let catalog = self.router.catalog();
         let mut busy = false;
-        if seen.replace(catalog.revision()).is_none_or(|seen| catalog.changed_but_for_leaders(seen)) {
-            self.name_groups([catalog.clone(), std::mem::replace(named_by, catalog.clone())]);
-            if self.follow(&catalog, opening).await {
+        let has_changed = seen.replace(catalog.revision()).is_none_or(|seen| catalog.changed_but_for_leaders(seen));
+        let is_full_look_due = looked_at_all.is_none_or(|at| at.elapsed() >= FULL_LOOK_EVERY);
+        if has_changed || *owes_full_look && is_full_look_due {
+            let before = std::mem::replace(named_by, catalog.clone());
+            *owes_full_look = !is_full_look_due && catalog.partition_count() > ALWAYS_LOOKED_AT_MAX;
+            let changed = owes_full_look.then(|| catalog.groups_changed_since(&before));
+            if changed.is_none() {
+                *looked_at_all = Some(Instant::now());
+            }
+            self.name_groups([catalog.clone(), before]);
+            if self.follow(&catalog, changed, opening).await {
                 // Another replica of a group may be to come here, which only the end of the old one lets in.
                 (*seen, busy) = (None, true);
             }
@@ -178,7 +195,8 @@ impl Reconciler {
             return Some(backoff.next_fixed());
         }
         backoff.reset();
-        (!self.left.is_empty()).then_some(LOOK_EVERY)
+        let pauses = [owes_full_look.then_some(FULL_LOOK_EVERY), (!self.left.is_empty()).then_some(LOOK_EVERY)];
+        pauses.into_iter().flatten().min()
     }
 
     /// The newest catalog comes first. The one before it still names the partitions of a topic that was just deleted.
@@ -190,8 +208,13 @@ impl Reconciler {
     }
 
     /// Makes this node what the catalog says. A group that is deleted while it is `opening` need not come up first.
-    /// Returns whether a replica was told to go.
-    async fn follow(&mut self, catalog: &Arc<Catalog>, opening: &mut BTreeSet<GroupId>) -> bool {
+    /// With `changed`, it looks only at those groups and at its unfinished work. Returns whether a replica was told to go.
+    async fn follow(
+        &mut self,
+        catalog: &Arc<Catalog>,
+        changed: Option<BTreeSet<GroupId>>,
+        opening: &mut BTreeSet<GroupId>,
+    ) -> bool {
         let me = self.router.node();
         let peers = peers_in(catalog);
         self.router.peers().set_given_up(catalog.given_up().collect());
@@ -217,9 +240,17 @@ impl Reconciler {
             return false;
         }
         self.successions.follow(catalog, |group| self.left.forget(group));
-        let mut hosted = self.router.driver().hosted();
+        let (mut hosted, partitions): (BTreeSet<GroupId>, Vec<_>) = match changed {
+            None => (self.router.driver().hosted(), catalog.partitions().collect()),
+            Some(mut groups) => {
+                groups.extend(opening.iter().chain(self.leaving.keys()).chain(&self.omitted));
+                let partitions = groups.iter().filter_map(|group| catalog.partition(*group)).collect();
+                groups.retain(|group| self.router.driver().replica(*group).is_some());
+                (groups, partitions)
+            }
+        };
         hosted.extend(self.damaged.keys());
-        for partition in catalog.partitions().filter(|partition| !hosted.contains(&partition.group)) {
+        for partition in partitions.into_iter().filter(|partition| !hosted.contains(&partition.group)) {
             let Some(replica) = to_host(partition, me) else { continue };
             // Nobody could feed it, and it would drop the newest of the files that a recovery may need.
             if catalog.needs_recovery(partition) && self.left.has(partition.group) {
@@ -289,8 +320,7 @@ impl Reconciler {
 
     /// Keeps what earlier replicas left here no longer than it may be of use.
     async fn look_at_left(&mut self, catalog: &Catalog, disk: Option<DiskSpace>) {
-        let hosted = self.router.driver().hosted();
-        self.left.look(catalog, |group| hosted.contains(&group), disk, &self.log).await;
+        self.left.look(catalog, |group| self.router.driver().replica(group).is_some(), disk, &self.log).await;
         self.router.peers().set_spare_bytes(self.left.bytes());
     }
 

@@ -420,6 +420,13 @@ impl Catalog {
         self.partitions.values()
     }
 
+    /// The Raft groups of the partitions that were added, changed or removed since an earlier catalog. The time depends
+    /// on their number, not on that of all partitions.
+    #[must_use]
+    pub fn groups_changed_since(&self, before: &Catalog) -> BTreeSet<GroupId> {
+        self.partitions.differing_keys(&before.partitions, Arc::ptr_eq)
+    }
+
     /// How many partitions there are.
     #[must_use]
     pub fn partition_count(&self) -> usize {

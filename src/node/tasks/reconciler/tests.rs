@@ -507,3 +507,26 @@ async fn the_catalog_follows_the_nodes_zone() {
         assert_eq!(story.node.catalog().zones().of(ME).map(|zone| &**zone), zone);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn among_many_partitions_a_round_follows_the_changed_ones_and_a_full_look_comes_later() {
+    let mut story = Story::among(1).await;
+    story.node.create_topic("t", 1);
+    story.node.change(CatalogCommand::CreateTopic {
+        topic: balsa_common::ids::TopicId([200; 16]),
+        name: "many".into(),
+        partitions: ALWAYS_LOOKED_AT_MAX as u32,
+        replication: 1,
+        batch_bytes_max: 0,
+        settings: Default::default(),
+    });
+    assert_eq!(story.orders().await.len(), 1 + ALWAYS_LOOKED_AT_MAX);
+    let new = story.node.create_topic("new", 1);
+    assert_eq!(story.orders().await, [format!("host {new} as 1.1")]);
+    story.delete_topic();
+    assert_eq!(story.orders().await, ["remove 1"]);
+    story.round().await;
+    assert_eq!(story.round().await, Some(FULL_LOOK_EVERY));
+    tokio::time::advance(FULL_LOOK_EVERY).await;
+    assert_eq!((story.round().await, story.node.orders().await.len()), (None, 0));
+}

@@ -135,13 +135,15 @@ fn compare(before: &Catalog, now: &Catalog) -> Changes {
             Some(_) => {}
         }
     }
+    let groups = now.groups_changed_since(before);
     for (with, without, kind) in [(before, now, EventKind::TopicDeleted), (now, before, EventKind::TopicCreated)] {
-        for topic in with.topics().filter(|topic| without.topic_by_id(topic.id).is_none()) {
-            add(kind.clone(), Some((topic.name.clone(), None)));
+        let topics = groups.iter().filter_map(|group| with.topic(&with.partition(*group)?.topic_name));
+        let only_there = topics.filter(|topic| without.topic_by_id(topic.id).is_none());
+        for name in BTreeSet::from_iter(only_there.map(|topic| &topic.name)) {
+            add(kind.clone(), Some((name.clone(), None)));
         }
     }
-    for new in now.partitions() {
-        let Some(old) = before.partition(new.group).filter(|old| !Arc::ptr_eq(old, new)) else { continue };
+    for (old, new) in groups.iter().filter_map(|group| before.partition(*group).zip(now.partition(*group))) {
         let subject = || Some((new.topic_name.clone(), Some(new.number)));
         if let Some((from, to)) = old.leader.zip(new.leader).filter(|(from, to)| from.node != to.node) {
             add(EventKind::Leader { from: from.node, to: to.node }, subject());
