@@ -11,7 +11,7 @@ use balsa_state::catalog::GroupSettings;
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::join_all;
 use serde_json::{json, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 /// Manage consumer groups and show their lag
@@ -262,15 +262,21 @@ async fn places(client: &Client, group: &ConsumerGroup, known: &mut KnownEnds) -
     let mut places: BTreeMap<(&String, u32), Option<Offset>> =
         read.map(|(topic, partition)| ((topic, *partition), None)).collect();
     places.extend(group.positions.iter().map(|one| ((&one.topic, one.partition), Some(one.offset))));
-    let all = places.keys().map(|(topic, partition)| (String::clone(topic), *partition));
-    let unknown = Vec::from_iter(all.filter(|place| !known.contains_key(place)));
-    let ends = join_all(unknown.iter().map(|(topic, partition)| client.tail(topic, *partition, false))).await;
-    known.extend(unknown.into_iter().zip(ends.into_iter().map(Result::ok)));
+    learn_ends(client, std::slice::from_ref(group), known).await;
     let found = places.into_iter().map(|((topic, partition), position)| {
         let (topic, ends) = (topic.clone(), known[&(topic.clone(), partition)].clone());
         PartitionLag { topic, partition, position, ends }
     });
     found.collect()
+}
+
+/// Asks for the offsets of all partitions that these groups read, unless they are known.
+async fn learn_ends(client: &Client, groups: &[ConsumerGroup], known: &mut KnownEnds) {
+    let read = groups.iter().flat_map(|group| &group.members).flat_map(|member| member.partitions.iter().cloned());
+    let committed = groups.iter().flat_map(|group| &group.positions).map(|one| (one.topic.clone(), one.partition));
+    let unknown = BTreeSet::from_iter(read.chain(committed).filter(|place| !known.contains_key(place)));
+    let ends = join_all(unknown.iter().map(|(topic, partition)| client.tail(topic, *partition, false))).await;
+    known.extend(unknown.into_iter().zip(ends.into_iter().map(Result::ok)));
 }
 
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
@@ -283,6 +289,7 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let head: &[&str] = &["GROUP", "STATE", "MEMBERS", "PARTITIONS", "LAG", "TYPE"];
     let (mut table, mut lines) = (Table::new(&head[..columns]), Vec::new());
     let mut known = KnownEnds::new();
+    learn_ends(client, &Vec::from_iter(groups.iter().filter(|group| !group.is_share_group).cloned()), &mut known).await;
     for group @ ConsumerGroup { name, state, .. } in &groups {
         let (kind, partitions, lag) = if group.is_share_group {
             let is_known = !group.queues.is_empty() && group.unreachable_topics.is_empty();

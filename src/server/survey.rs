@@ -169,14 +169,15 @@ pub async fn consumer_groups(service: &Service) -> Result<Vec<wire::ConsumerGrou
     let unlisted = queues.keys().filter(|name| described.binary_search_by_key(name, |it| &it.name).is_err());
     described.extend(Vec::from_iter(unlisted.cloned().map(unlisted_share_group)));
     described.sort_by(|one, other| one.name.cmp(&other.name));
+    let names = Vec::from_iter(described.iter().filter(|group| !group.is_share).map(|group| group.name.clone()));
+    let mut offsets = service.consumer_groups().committed_offsets_of_all(&names).await?.into_iter();
     for group in described {
         if group.is_share {
             let (queues, unreachable_topics) =
                 (queues.remove(&group.name).unwrap_or_default(), unreachable_topics.clone());
             groups.push(share_group_to_wire(group, GroupQueues { queues, unreachable_topics }));
         } else {
-            let offsets = service.consumer_groups().committed_offsets(&group.name).await?;
-            groups.push(group_to_wire(group, offsets));
+            groups.push(group_to_wire(group, offsets.next().unwrap_or_default()));
         }
     }
     Ok(groups)

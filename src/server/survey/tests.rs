@@ -5,8 +5,9 @@ use crate::stub::callers::grant;
 use crate::stub::serving::{once_answered, ServingNode};
 use balsa_common::access::{AccessChange, Kind};
 use balsa_common::ids::Offset;
-use balsa_group::driver::DiskSpace;
+use balsa_group::driver::{DiskSpace, DriverRequest};
 use balsa_state::consumers::{Generation, Member};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 fn asked(local_only: bool, nodes_only: bool, with_work: bool) -> wire::StatusRequest {
     wire::StatusRequest { local_only, nodes_only, with_work }
@@ -98,4 +99,24 @@ async fn a_nodes_work_has_each_counter_in_its_place_and_no_append_that_was_the_c
         ..work.clone()
     };
     assert_eq!(work, expected);
+}
+
+#[tokio::test]
+async fn a_majority_confirms_the_offsets_of_all_listed_groups_at_once() {
+    let node = ServingNode::among(1).await;
+    node.coordinate();
+    node.topic("t", 1, 1);
+    for number in 0..20 {
+        let offset = Some(Offset(number));
+        let offsets = vec![PartitionOffset { topic: "t".into(), partition: 0, offset, epoch: -1, text: "".into() }];
+        node.service.consumer_groups().commit_offsets(&format!("g{number:02}"), None, offsets).await.unwrap();
+    }
+    static CONFIRMATIONS: AtomicUsize = AtomicUsize::new(0);
+    let _nothing_held = node.hold(|request| {
+        CONFIRMATIONS.fetch_add(matches!(request, DriverRequest::Tail { .. }).into(), Ordering::Relaxed);
+        false
+    });
+    let groups = consumer_groups(&node.service).await.unwrap();
+    assert_eq!(Vec::from_iter(groups.iter().map(|group| group.positions[0].offset)), Vec::from_iter(0..20));
+    assert!((1..=3).contains(&CONFIRMATIONS.load(Ordering::Relaxed)), "{CONFIRMATIONS:?}");
 }

@@ -37,7 +37,7 @@ use balsa_common::ids::TopicId;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use balsa_common::results::Rejection;
-use balsa_state::catalog::{Topic, TopicKind};
+use balsa_state::catalog::{Catalog, Topic, TopicKind};
 use balsa_state::consumers::machine::BOUND_OF_BYTES;
 use balsa_state::consumers::{ConsumersCommand, Generation, OffsetCommit, NO_OFFSET};
 use shard::GroupShard;
@@ -422,6 +422,38 @@ impl ConsumerGroups<'_> {
         let mut offsets = offsets::named(group, self.router.catalog(), newest).await?;
         offsets.retain(|offset| self.service.access().may(Operation::Describe, Kind::Topic, &offset.topic));
         Ok((offsets, unstable))
+    }
+
+    /// The committed offsets of each of these groups. A majority confirms them all at once.
+    ///
+    /// # Errors
+    /// As [`ConsumerGroups::committed_offsets`].
+    pub async fn committed_offsets_of_all(self, names: &[Arc<str>]) -> Result<Vec<Vec<PartitionOffset>>, GroupError> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let consumers = self.newest_consumers(&self.load_consumer_groups().await?).await?;
+        let (mut all, mut newest_catalog) = (Vec::new(), None::<Arc<Catalog>>);
+        for name in names {
+            self.service.access().permit(Operation::Describe, Kind::Group, name)?;
+            let newest = async {
+                let catalog = match newest_catalog.take() {
+                    Some(catalog) => catalog,
+                    None => self.service.newest_catalog().await.map_err(ServiceError::from)?,
+                };
+                Ok(newest_catalog.insert(catalog).clone())
+            };
+            let mut offsets = match consumers.group(name) {
+                Some(group) => offsets::named(group, self.router.catalog(), newest).await?,
+                None => Vec::new(),
+            };
+            offsets.retain(|offset| self.service.access().may(Operation::Describe, Kind::Topic, &offset.topic));
+            all.push(offsets);
+            if all.len() % shard::GROUPS_PER_TURN == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(all)
     }
 
     /// All groups. Empty if another node coordinates them.
