@@ -1,6 +1,7 @@
 //! etcd's Election service. The first candidate in the queue is the leader, and publishes a value.
 
 use super::errors::{to_status, NO_LEADER, STOPPED};
+use super::feed::Feed;
 use super::kv::only_if;
 use super::queue::{created_at, delete, Queue};
 use super::recent_leaders::RecentLeaders;
@@ -39,7 +40,7 @@ impl Election for EtcdService {
         let (keys, queue) = (self.keys().await?, Queue::new(&name));
         let place = queue.enter(&keys, lease, &value).await?;
         let leader = LeaderKey { name, key: place.key.clone(), rev: place.revision, lease: place.lease };
-        queue.wait(&keys, &place).await?;
+        queue.wait(&keys, Feed::subscribe(&self.feed, &keys), &place).await?;
         let header = header(&keys, place.answer.header, 0);
         Ok(Response::new(CampaignResponse { header, leader: Some(leader) }))
     }

@@ -1,6 +1,7 @@
 //! etcd's Lock service.
 
 use super::errors::EMPTY_KEY;
+use super::feed::Feed;
 use super::queue::{delete, Queue};
 use super::{header, EtcdService};
 use balsa_common::wire::etcd::v3lockpb::{lock_server::Lock, LockRequest, LockResponse, UnlockRequest, UnlockResponse};
@@ -13,7 +14,7 @@ impl Lock for EtcdService {
         let LockRequest { name, lease } = request.into_inner();
         let (keys, queue) = (self.keys().await?, Queue::new(&name));
         let place = queue.enter(&keys, lease, &Bytes::new()).await?;
-        queue.wait(&keys, &place).await?;
+        queue.wait(&keys, Feed::subscribe(&self.feed, &keys), &place).await?;
         let header = header(&keys, None, keys.local().revision());
         Ok(Response::new(LockResponse { header, key: place.key }))
     }

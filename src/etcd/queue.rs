@@ -4,6 +4,7 @@
 //! are ordered by create revision. etcd's client-side locks use the same scheme, and share these queues.
 
 use super::errors::{is_lease_not_found, to_status, EtcdError, LEASE_NOT_FOUND, NO_LEADER, STOPPED};
+use super::feed::Subscription;
 use super::kv::only_if;
 use super::watch::LEADERLESS;
 use balsa_common::access::{behind, Operation};
@@ -17,7 +18,7 @@ use balsa_common::wire::etcd::etcdserverpb::{
 use balsa_common::wire::etcd::mvccpb::KeyValue;
 use balsa_server::rpc::errors::in_other_words;
 use balsa_server::service::{LocalKeys, ServiceError};
-use balsa_state::keys::Keys;
+use balsa_state::keys::{KeyRange, Keys};
 use bytes::Bytes;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -26,6 +27,10 @@ use tonic::{Code, Status};
 const SECONDS: i64 = 60;
 const LOST: EtcdError =
     EtcdError(Code::Aborted, "the lease expired or was revoked while waiting for the lock or election");
+
+/// A waiter's watches on the feed.
+const OWN_KEY: i64 = 0;
+const PREDECESSOR: i64 = 1;
 
 pub(super) struct Queue {
     prefix: Bytes,
@@ -99,38 +104,47 @@ impl Queue {
     }
 
     /// Completes when this waiter is first in the queue. A client that cancels loses its position; one that this node
-    /// can no longer serve keeps it.
-    pub async fn wait(&self, keys: &LocalKeys, place: &Ticket) -> Result<(), Status> {
+    /// can no longer serve keeps it. A waiter wakes only for its own key and its predecessor's.
+    pub async fn wait(&self, keys: &LocalKeys, mut feed: Subscription, place: &Ticket) -> Result<(), Status> {
         let mut waiting = Waiting { keys: keys.clone(), place: Some((place.key.clone(), place.taken)) };
-        let mut view = keys.follow();
-        let mut leaderless_since: Option<Instant> = None;
+        let only = |key: &Bytes| KeyRange::new(key, &Bytes::new());
+        feed.watch(OWN_KEY, &only(&place.key), &keys.local());
+        let (mut leader_changes, mut leaderless_since) = (feed.leader_changes(), None::<Instant>);
         let mut predecessor: Option<KeyValue> = None;
         loop {
             let known = keys.local();
             self.permit(keys).map_err(to_status)?;
-            if known.get(&place.key).is_none_or(|own| own.create_revision != place.revision) {
+            let has_left = |key: &Bytes, created: i64| known.get(key).is_none_or(|now| now.create_revision != created);
+            if has_left(&place.key, place.revision) {
                 waiting.place = None;
                 return Err(LOST.into());
             }
-            // Every change of any key wakes all waiters, so only the one whose predecessor has left scans the queue.
-            predecessor.take_if(|it| known.get(&it.key).is_none_or(|now| now.create_revision != it.create_revision));
+            if let Some(left) = predecessor.take_if(|it| has_left(&it.key, it.create_revision)) {
+                feed.forget(PREDECESSOR, &only(&left.key));
+            }
             if predecessor.is_none() {
                 if self.first(&known, None).is_none_or(|first| first.create_revision >= place.revision) {
                     waiting.place = None;
                     return Ok(());
                 }
-                predecessor = self.last_before(&known, place.revision);
+                let before = self.last_before(&known, place.revision).ok_or(STOPPED)?;
+                feed.watch(PREDECESSOR, &only(&before.key), &known);
+                predecessor = Some(before);
+                continue; // it may have left before it was watched
             }
+            drop(known);
             leaderless_since = leaderless_since.or(Some(Instant::now())).filter(|_| !keys.follows_leader());
+            let gives_up = leaderless_since.map(|since| since + LEADERLESS);
             let unable = tokio::select! {
                 biased;
                 () = async {}, if keys.is_paused() => Some(STOPPED),
-                changed = view.changed() => changed.err().map(|_| STOPPED),
+                news = feed.news.recv() => (news.is_none() && feed.come_back().is_none()).then_some(STOPPED),
                 () = keys.service().stopped() => Some(STOPPED),
                 _ = keys.service().access().refused(|| self.permit(keys)) => None,
-                () = tokio::time::sleep(LEADERLESS) => {
-                    leaderless_since.filter(|since| since.elapsed() >= LEADERLESS).map(|_| NO_LEADER)
+                () = tokio::time::sleep_until(gives_up.unwrap_or_else(Instant::now)), if gives_up.is_some() => {
+                    (!keys.follows_leader()).then_some(NO_LEADER)
                 }
+                _ = leader_changes.changed() => None,
             };
             if let Some(error) = unable {
                 waiting.place = None;

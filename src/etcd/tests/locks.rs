@@ -35,6 +35,19 @@ async fn a_lock_goes_from_one_to_the_next_in_the_order_of_arrival() {
 }
 
 #[tokio::test]
+async fn a_waiter_whose_predecessor_leaves_waits_for_the_one_before() {
+    let (_stub, etcd) = held().await;
+    let (_first, _second) = (etcd.wait_for_lock(1).await, etcd.wait_for_lock(2).await);
+    let mut last = etcd.wait_for_lock(3).await;
+    for lease in [2, 9] {
+        etcd.must("LeaseRevoke", json!({"ID": lease})).await;
+        assert_eq!(last.heard().await, NOTHING);
+    }
+    etcd.must("Unlock", json!({"key": "l/1"})).await;
+    assert_eq!(last.heard().await, [json!({"revision": 8, "key": "l/3"})]);
+}
+
+#[tokio::test]
 async fn locks_whose_names_begin_alike_have_nothing_to_do_with_each_other() {
     let (_stub, etcd) = start().await;
     etcd.grant(&[255]).await;
