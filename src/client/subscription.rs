@@ -114,6 +114,13 @@ pub(super) struct Mode {
     pub is_sparse: bool,
 }
 
+#[cfg(not(madsim))]
+impl Mode {
+    fn reporting_gaps(options: &SubscriptionOptions) -> Mode {
+        Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true, is_sparse: options.count_max.is_none() }
+    }
+}
+
 /// Committed records of a topic, partition by partition in order, partitions merged as they come.
 #[derive(Debug)]
 pub struct Subscription {
@@ -155,8 +162,17 @@ impl Subscription {
         topic: &str,
         options: SubscriptionOptions,
     ) -> Result<Subscription, ClientError> {
-        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true, is_sparse: options.count_max.is_none() };
+        let mode = Mode::reporting_gaps(&options);
         Subscription::start(client, (topic, None), (options, BTreeMap::new()), mode).await
+    }
+
+    /// The same for partitions that are known to exist. It does not ask for the topic's description, which lists them all.
+    #[cfg(not(madsim))]
+    #[doc(hidden)]
+    pub fn open_known(client: &Client, topic: &str, options: SubscriptionOptions) -> Result<Subscription, ClientError> {
+        let count = options.partitions.iter().flatten().max().map_or(0, |last| last + 1);
+        let mode = Mode::reporting_gaps(&options);
+        Subscription::start_among(client, (topic, None, count), (options, BTreeMap::new()), mode)
     }
 
     /// Continues where an earlier subscription stopped. A partition without a bookmark starts at `options.from`.
@@ -202,9 +218,18 @@ impl Subscription {
         client: &Client,
         (topic, id): (&str, Option<&str>),
         (options, bookmarks): (SubscriptionOptions, BTreeMap<u32, Bookmark>),
-        Mode { answers_ahead, reports_gaps, is_sparse }: Mode,
+        mode: Mode,
     ) -> Result<Subscription, ClientError> {
         let count = client.describe_topic(topic).await?.partitions.len() as u32;
+        Subscription::start_among(client, (topic, id, count), (options, bookmarks), mode)
+    }
+
+    fn start_among(
+        client: &Client,
+        (topic, id, count): (&str, Option<&str>, u32),
+        (options, bookmarks): (SubscriptionOptions, BTreeMap<u32, Bookmark>),
+        Mode { answers_ahead, reports_gaps, is_sparse }: Mode,
+    ) -> Result<Subscription, ClientError> {
         let partitions = options.partitions.clone().unwrap_or_else(|| (0..count).collect());
         partitions.iter().try_for_each(|partition| check_partition(topic, *partition, count))?;
         let (out, answers) = mpsc::channel(answers_ahead);

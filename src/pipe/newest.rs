@@ -1,15 +1,19 @@
 //! Finds the last N records of a topic across all partitions, for `balsa read --last`.
 //!
 //! It reads at most N records from the end of each partition and keeps the newest by log time. Memory use is bounded by
-//! N records plus one batch. Where a partition has gaps, it first has to count records to find the Nth from the end.
+//! N records plus a few batches. Where a partition has gaps, it first has to count records to find the Nth from the end.
 
 use super::exit::Failure;
 use balsa_client::Tail;
 use balsa_client::{Chunk, Client, ClientError, ReadFrom, Subscription, SubscriptionOptions};
 use balsa_common::ids::{Offset, TimestampMs};
 use futures::future::try_join_all;
+use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
+
+const PARTITIONS_AT_ONCE: usize = 16;
 
 /// Where a partition ended when the last records were asked for.
 #[derive(Clone, Copy, Debug)]
@@ -67,9 +71,11 @@ impl End {
             stale,
             ..SubscriptionOptions::default()
         };
-        let mut records = Subscription::open(client, topic, options).await?;
+        let mut records = Subscription::open_known(client, topic, options)?;
         while let Some(chunk) = records.next().await.transpose()?.filter(|chunk| chunk.first < offsets.end) {
-            each(Chunk { count: chunk.count.min(offsets.end.0 - chunk.first.0), ..chunk });
+            if chunk.count > 0 {
+                each(Chunk { count: chunk.count.min(offsets.end.0 - chunk.first.0), ..chunk });
+            }
         }
         Ok(())
     }
@@ -98,12 +104,14 @@ pub(super) async fn newest(
     wanted: u64,
     stale: bool,
 ) -> Result<Vec<Chunk>, Failure> {
-    let mut kept = Kept::of(wanted);
-    for end in ends {
+    let kept = Mutex::new(Kept::of(wanted));
+    let add = |chunk| kept.lock().unwrap_or_else(PoisonError::into_inner).add(chunk);
+    let reads = ends.iter().map(|end| async move {
         let from = end.back(client, topic, wanted, stale).await?;
-        end.read(client, topic, from..end.stable, stale, |chunk| kept.add(chunk)).await?;
-    }
-    Ok(kept.chunks())
+        end.read(client, topic, from..end.stable, stale, add).await
+    });
+    stream::iter(Vec::from_iter(reads)).buffer_unordered(PARTITIONS_AT_ONCE).try_collect::<()>().await?;
+    Ok(kept.into_inner().unwrap_or_else(PoisonError::into_inner).chunks())
 }
 
 /// The newest records of those added.

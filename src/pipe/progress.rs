@@ -6,6 +6,7 @@ use super::output::Out;
 use super::place::offset_at;
 use balsa_client::{Client, ClientError, GroupPosition, ReadFrom};
 use balsa_common::ids::Offset;
+use futures::future::try_join_all;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -58,10 +59,19 @@ impl Progress {
             )));
         }
         let (topic_id, mut begins) = (client.describe_topic(topic).await?.id, BTreeMap::new());
-        for partition in partitions {
-            let is_its = |one: &&GroupPosition| one.topic == topic && one.partition == *partition;
-            let position = known.as_ref().and_then(|known| known.positions.iter().find(is_its));
-            let start = client.tail(topic, *partition, false).await?.start;
+        let positions = known.iter().flat_map(|known| &known.positions).filter(|one| one.topic == topic);
+        let positions = BTreeMap::from_iter(positions.map(|one| (one.partition, one)));
+        let look_up = |partition: &u32| {
+            let (partition, position) = (*partition, positions.get(partition).copied());
+            async move {
+                let start = match position {
+                    Some(_) => client.tail(topic, partition, false).await?.start,
+                    None => offset_at(client, topic, partition, from).await?,
+                };
+                Ok::<_, Failure>((partition, position, start))
+            }
+        };
+        for (partition, position, start) in try_join_all(Vec::from_iter(partitions.iter().map(look_up))).await? {
             let offset = match position {
                 Some(position) if position.offset < start => {
                     let (first, last) = (position.offset, start.0 - 1);
@@ -74,9 +84,9 @@ impl Progress {
                     start
                 }
                 Some(position) => position.offset,
-                None => offset_at(client, topic, *partition, from).await?,
+                None => start,
             };
-            begins.insert(*partition, offset);
+            begins.insert(partition, offset);
         }
         let (group, topic, last_commit) = (group.to_string(), topic.to_string(), Instant::now());
         let committed = BTreeMap::new();

@@ -12,6 +12,7 @@ use balsa_batch::Record;
 use balsa_client::{Chunk, Client, ClientError, ReadFrom, Reason, Subscription, SubscriptionOptions};
 use balsa_schema::{schema_headers, Displayed, Filter};
 use clap::Args;
+use futures::future::try_join_all;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use std::collections::BTreeSet;
@@ -303,7 +304,11 @@ async fn open(
     from: ReadFrom,
     count_max: Option<u64>,
 ) -> Result<Records, ClientError> {
-    subscribe(client, &args.topic, subscription_options(args, partitions, from, count_max)).await
+    let options = subscription_options(args, partitions, from, count_max);
+    Ok(records_of(match args.partition {
+        Some(_) => Subscription::open_reporting_gaps(client, &args.topic, options).await?,
+        None => Subscription::open_known(client, &args.topic, options)?,
+    }))
 }
 
 fn subscription_options(
@@ -316,10 +321,9 @@ fn subscription_options(
     SubscriptionOptions { partitions, from, follow, count_max, stale, ..SubscriptionOptions::default() }
 }
 
-async fn subscribe(client: &Client, topic: &str, options: SubscriptionOptions) -> Result<Records, ClientError> {
-    let records = Subscription::open_reporting_gaps(client, topic, options).await?;
+fn records_of(subscription: Subscription) -> Records {
     let next = |mut records: Subscription| async move { records.next().await.map(|next| (next, records)) };
-    Ok(stream::unfold(records, next).boxed())
+    stream::unfold(subscription, next).boxed()
 }
 
 /// The records of all partitions that the topic gains after its first `count`.
@@ -331,8 +335,8 @@ fn added_partitions(client: &Client, topic: &str, count: u32, options: Subscript
             let new_count = client.describe_topic(&topic).await.map_or(0, |topic| topic.partitions.len() as u32);
             if new_count > count {
                 let added = SubscriptionOptions { partitions: Some((count..new_count).collect()), ..options.clone() };
-                if let Ok(records) = subscribe(&client, &topic, added).await {
-                    return Some((records, (client, topic, new_count, options)));
+                if let Ok(added) = Subscription::open_known(&client, &topic, added) {
+                    return Some((records_of(added), (client, topic, new_count, options)));
                 }
             }
         }
@@ -347,19 +351,15 @@ async fn open_each(
     starts: impl Iterator<Item = (u32, ReadFrom)>,
     until: Option<ReadFrom>,
 ) -> Result<Records, ClientError> {
-    let mut of_each = Vec::new();
-    for (partition, from) in starts {
-        let Some(until) = until else {
-            of_each.push(open(client, args, vec![partition], from, args.count_max()).await?);
-            continue;
-        };
+    let open_one = |(partition, from): (u32, ReadFrom)| async move {
+        let Some(until) = until else { return open(client, args, vec![partition], from, args.count_max()).await };
         let end = until::end_offset(client, (&args.topic, partition), until, args.stale).await?;
         let start = if let ReadFrom::Offset(start) = from { start.0 } else { 0 };
         // Besides saving traffic, a count makes the subscription split its chunks at gaps.
         let count_max = end.0.saturating_sub(start).min(args.count_max().unwrap_or(u64::MAX));
-        of_each.push(until::before(end, open(client, args, vec![partition], from, Some(count_max)).await?).boxed());
-    }
-    Ok(stream::select_all(of_each).boxed())
+        Ok(until::before(end, open(client, args, vec![partition], from, Some(count_max)).await?).boxed())
+    };
+    Ok(stream::select_all(try_join_all(Vec::from_iter(starts.map(open_one))).await?).boxed())
 }
 
 /// The last records there are, and later ones if they are wanted.
