@@ -5,14 +5,14 @@
 
 use super::field::{content_type, is_null, Field, Mapping, UNKNOWN_KEY};
 use super::names::declared;
-use super::{within, Violation};
+use super::{decoder, within, Violation, NESTING_MAX};
 use crate::number::integer;
 use crate::value::{Json, Members};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{alphabet, Engine};
 use prost::encoding::{encode_key, encode_varint, WireType};
 use prost::Message;
-use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Syntax};
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
@@ -22,8 +22,19 @@ const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
 const BASE64: [GeneralPurpose; 2] =
     [GeneralPurpose::new(&alphabet::STANDARD, LENIENT), GeneralPurpose::new(&alphabet::URL_SAFE, LENIENT)];
 
+/// Less JSON than this, with the names of its fields, cannot reach the decoder's limits on values or bytes.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+
+/// The decoder has the limits, so a record is decoded again unless it is evidently within them.
 pub(super) fn encode(message: &MessageDescriptor, json: &str) -> Result<Vec<u8>, Violation> {
-    Encoder::default().message(message, &Json::parse(json)?)
+    let mut encoder = Encoder::default();
+    let body = encoder.message(message, &Json::parse(json)?)?;
+    if encoder.may_exceed_limits || json.len() + encoder.name_bytes > SMALL_BYTES_MAX {
+        decoder::decode(message, &body)?;
+    } else {
+        debug_assert!(decoder::decode(message, &body).is_ok(), "{json} cannot be decoded");
+    }
+    Ok(body)
 }
 
 /// Whether the library would store a timestamp or duration as another one.
@@ -36,12 +47,21 @@ fn is_rounded(time: &str) -> bool {
 struct Encoder {
     /// By the full name of their message. Finding them takes a pass over all its fields.
     required: BTreeMap<String, Vec<FieldDescriptor>>,
+    /// The messages around the present value.
+    depth: usize,
+    /// Of the names that the decoder would print.
+    name_bytes: usize,
+    /// The record is deep, or has a part whose decoded size does not follow from its JSON.
+    may_exceed_limits: bool,
 }
 
 impl Encoder {
     fn message(&mut self, message: &MessageDescriptor, json: &Json<'_>) -> Result<Vec<u8>, Violation> {
-        let mut bytes = Vec::new();
-        match (Mapping::of(message), json) {
+        let (mut bytes, mapping) = (Vec::new(), Mapping::of(message));
+        self.depth += 1;
+        // A map's entry is another level on the wire.
+        self.may_exceed_limits |= !matches!(mapping, Mapping::Fields) || 2 * self.depth > NESTING_MAX;
+        match (mapping, json) {
             (Mapping::Library, Json::String(time))
                 if matches!(message.name(), "Timestamp" | "Duration") && is_rounded(time) =>
             {
@@ -74,6 +94,7 @@ impl Encoder {
             (_, Json::Object(members)) => self.fields(message, members, None, &mut bytes)?,
             _ => return Err(mismatch("an object", json)),
         }
+        self.depth -= 1;
         Ok(bytes)
     }
 
@@ -111,11 +132,14 @@ impl Encoder {
             let field = match find(message, key) {
                 Some(field) => field,
                 None if key == UNKNOWN_KEY => {
+                    self.may_exceed_limits = true;
                     unknown = self.value(&Kind::Bytes, value).map_err(|violation| within(key, violation))?;
                     continue;
                 }
                 None => return refuse("the schema has no such field"),
             };
+            self.name_bytes += field.json_name().len() + field.full_name().len();
+            self.may_exceed_limits |= matches!(field, Field::Extension(_));
             let kind = field.kind();
             let takes_null =
                 is_null(&kind) || kind.as_message().is_some_and(|it| it.full_name() == "google.protobuf.Value");
@@ -127,10 +151,8 @@ impl Encoder {
                 return refuse("duplicate key, in another spelling");
             }
         }
-        let required = self.required.entry(message.full_name().to_owned());
-        let required = required
-            .or_insert_with(|| message.fields().filter(|it| it.cardinality() == Cardinality::Required).collect());
-        if let Some(missing) = required.iter().find(|field| given.get(&field.number()).is_none_or(Option::is_none)) {
+        let mut required = self.required_fields(message).iter();
+        if let Some(missing) = required.find(|field| given.get(&field.number()).is_none_or(Option::is_none)) {
             return Err(Violation::new(declared(missing.name()), "the required field is missing"));
         }
         for (key, field, value) in given.into_values().flatten() {
@@ -138,6 +160,14 @@ impl Encoder {
         }
         bytes.extend(unknown);
         Ok(())
+    }
+
+    fn required_fields(&mut self, message: &MessageDescriptor) -> &[FieldDescriptor] {
+        if message.parent_file().syntax() == Syntax::Proto3 {
+            return &[];
+        }
+        let find = || message.fields().filter(|it| it.cardinality() == Cardinality::Required).collect();
+        self.required.entry(message.full_name().to_owned()).or_insert_with(find)
     }
 
     fn field(&mut self, field: &Field, json: &Json<'_>, bytes: &mut Vec<u8>) -> Result<(), Violation> {
@@ -227,9 +257,16 @@ impl Encoder {
                 let value = values
                     .get_value_by_name(name)
                     .ok_or_else(|| mismatch(&format!("a value of {}", values.name()), json))?;
+                // It may be printed under an alias.
+                self.name_bytes += values.get_value(value.number()).map_or(0, |first| first.name().len());
                 i64::from(value.number()).cast_unsigned()
             }
-            (Kind::Enum(_) | Kind::Int32, _) => i64::from(exact::<i32>(json)?).cast_unsigned(),
+            (Kind::Enum(values), _) => {
+                let number = exact::<i32>(json)?;
+                self.name_bytes += values.get_value(number).map_or(0, |value| value.name().len());
+                i64::from(number).cast_unsigned()
+            }
+            (Kind::Int32, _) => i64::from(exact::<i32>(json)?).cast_unsigned(),
             (Kind::Int64, _) => exact::<i64>(json)?.cast_unsigned(),
             (Kind::Uint32, _) => exact::<u32>(json)?.into(),
             (Kind::Uint64, _) => exact::<u64>(json)?,

@@ -129,8 +129,6 @@ impl ProtobufSchema {
     pub(super) fn encode(&self, json: &str, name: Option<&str>) -> Result<Vec<u8>, Violation> {
         let message = self.find_message(name)?;
         let body = encoder::encode(&message, json)?;
-        // The decoder has the limits.
-        decoder::decode(&message, &body)?;
         Ok([self.indexes_of(&message), body].concat())
     }
 
