@@ -519,10 +519,9 @@ fn out_of_order(history: &mut History, rng: &mut StdRng) -> bool {
 
 fn unknown_out_of_order(history: &mut History, rng: &mut StdRng) -> bool {
     let Some((one, other)) = ordered_pair(history, rng) else { return false };
-    let logs = history.final_logs.clone();
     swap_batches(history, one, other);
     history.appends[other].outcome = Outcome::Unknown;
-    history.final_logs != logs // what was trimmed has no place any more
+    is_in_a_log(history, &history.appends[other]) // what was trimmed has no place any more
 }
 
 fn unexpected_offset(history: &mut History, rng: &mut StdRng) -> bool {
