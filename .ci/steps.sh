@@ -36,6 +36,15 @@ part() {
     summary+=("$(elapsed "$start" "$1 passed")")
 }
 
+# part_if_before MINUTE NAME
+part_if_before() {
+    if ((SECONDS < $1 * 60)); then
+        part "$2"
+    else
+        summary+=("        NOT RUN for lack of time: .ci/run $2")
+    fi
+}
+
 # step TITLE COMMAND...
 step() {
     local start=$SECONDS

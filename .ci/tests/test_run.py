@@ -40,6 +40,20 @@ class RunTest(RepositoryTest):
         self.write({"ignored": IGNORED.replace("twenty", "renamed")})
         self.assertIn("whole-machine", self.run_nodes(1))
 
+    def test_a_part_that_would_begin_too_late_is_named_and_does_not_run(self):
+        script = """
+            source .ci/steps.sh; source .ci/cache.sh; begin_steps
+            run_early() { touch early; }
+            run_late() { touch late; }
+            SECONDS=600
+            part_if_before 11 early
+            part_if_before 10 late
+        """
+        output = self.expect(0, "bash", "-ec", script)
+        self.assertTrue((self.root / "early").exists())
+        self.assertFalse((self.root / "late").exists())
+        self.assertIn(".ci/run late", output)
+
     def test_only_changed_files_look_new_to_cargo_whatever_their_time(self):
         self.commit({"same": "1", "changed": "1", "deleted": "1"})
         self.run_nodes()
