@@ -88,13 +88,13 @@ pub fn files_below(dir: &Path, extension: &str) -> Vec<PathBuf> {
     files
 }
 
-/// So many ports of 127.0.0.1 that nobody listens on, all different.
+/// So many different ports that nobody listens on, at any address: nodes also use 127.0.0.2 and 127.0.0.3.
 ///
 /// # Errors
 /// `Io`.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
-    let held: Result<Vec<TcpListener>, _> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    let held = held.map_err(Failure::io("find free ports on 127.0.0.1"))?;
+    let held: Result<Vec<TcpListener>, _> = (0..count).map(|_| TcpListener::bind("0.0.0.0:0")).collect();
+    let held = held.map_err(Failure::io("find free ports"))?;
     let ports = held.iter().map(|listener| listener.local_addr().map(|address| address.port()));
     ports.collect::<Result<_, _>>().map_err(Failure::io("read a port's number"))
 }
