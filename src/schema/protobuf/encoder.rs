@@ -139,7 +139,8 @@ impl Encoder {
                 None => return refuse("the schema has no such field"),
             };
             self.name_bytes += field.json_name().len() + field.full_name().len();
-            self.may_exceed_limits |= matches!(field, Field::Extension(_));
+            // The decoder counts a value again for each group around it.
+            self.may_exceed_limits |= matches!(field, Field::Extension(_)) || field.is_group();
             let kind = field.kind();
             let takes_null =
                 is_null(&kind) || kind.as_message().is_some_and(|it| it.full_name() == "google.protobuf.Value");

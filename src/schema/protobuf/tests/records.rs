@@ -115,6 +115,16 @@ fn a_record_of_many_messages_is_decoded_however_many_fields_they_could_have() {
 }
 
 #[test]
+fn a_small_record_in_nested_groups_is_encoded_only_if_it_can_be_decoded() {
+    const GROUPS: usize = 31;
+    let (open, close) = ("optional group G = 1 {".repeat(GROUPS), "}".repeat(GROUPS));
+    let schema = ProtobufSchema::parse(&format!("message M {{ {open} repeated int32 v = 2; {close} }}"), &[]).unwrap();
+    let record = |values| (0..GROUPS).fold(json!({"v": vec![1; values]}), |inner, _| json!({"g": inner})).to_string();
+    assert!(schema.json(&schema.encode(&record(100), None).unwrap()).is_ok());
+    assert!(schema.encode(&record(31_500), None).is_err());
+}
+
+#[test]
 fn a_time_is_never_rounded() {
     let text = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; import 'google/protobuf/duration.proto'; \
         message M { google.protobuf.Timestamp at = 1; google.protobuf.Duration span = 2; }";
