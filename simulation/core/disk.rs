@@ -370,6 +370,6 @@ impl DiskFile for GatedFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> BoxFuture<io::Result<()>> {
-        self.fill_zero(position, len)
+        self.gated(OperationKind::Write, move |file| file.allocate(position, len))
     }
 }

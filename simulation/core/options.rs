@@ -105,7 +105,12 @@ impl Options {
                 restated_bytes_max: 256 << 10,
                 ..drawn.journal
             },
-            segments: SegmentsOptions { segment_bytes: 64 << 10, tail_cache_bytes: 1 << 20, ..drawn.segments },
+            segments: SegmentsOptions {
+                segment_bytes: 64 << 10,
+                tail_cache_bytes: 1 << 20,
+                in_place_bytes_min: 64 << 10,
+                ..drawn.segments
+            },
             ..drawn
         }
     }
@@ -162,6 +167,8 @@ impl Options {
                 segment_bytes: [4 << 10, 16 << 10, 64 << 10][chance.below(3) as usize],
                 index_stride_bytes: [256, 4 << 10][chance.below(2) as usize],
                 tail_cache_bytes: [0, 4 << 10, 1 << 20][chance.below(3) as usize],
+                // No draw either. It falls among the sizes of the clients' batches.
+                in_place_bytes_min: if journal_bytes == 64 << 10 { 128 } else { 32 },
             },
             faults: swarm(&request.allowed, chance),
             over_budget: request.over_budget,

@@ -8,6 +8,7 @@ use super::shared::{End, Event, Reply, Shared};
 use super::shell::{Done, Seen, Tasks, WorldShell};
 use crate::faults::Trigger;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, Offset, ReplicaId};
+use balsa_common::level::Level;
 use balsa_group::driver::open_segments;
 use balsa_group::effects::Token;
 use balsa_group::entry::Commands;
@@ -174,12 +175,16 @@ impl Process {
         let broken = |group| move |source| Failure::Host(HostError::Segments { group, source });
         now(make_groups_dir(&*process.disk, &PathBuf::from(GROUPS_DIR))).map_err(broken(GroupId::CATALOG))?;
         process.check_space(shared);
+        process.host.set_cluster_level(Some(Level::NEWEST));
         for (group, state) in recovered.groups {
             let Some(id) = home.ids.get(&group).copied().filter(|id| id.generation() == state.generation) else {
                 // Its tombstone was not durable: the catalog has dropped it all the same, so it goes again.
                 process.remove(group, state.generation, shared);
                 continue;
             };
+            if let Some(damage) = recovered.damaged.get(&group) {
+                return Err(Failure::Journal(damage.clone().into()));
+            }
             let (dir, options) =
                 (process.host.group_dir(group, state.generation), process.host.segments_options(group));
             let segments = now(open_segments::<Machine>(process.disk.clone(), dir, options, &state.base));

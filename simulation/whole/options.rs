@@ -299,6 +299,12 @@ fn sizes(rng: &mut StdRng) -> Sizes {
         unsynced_bytes_max: if journal.base_inline_bytes_max < 16 << 10 { 4 << 10 } else { 256 << 10 },
         index_stride_bytes: pick(rng, &[512, 4 << 10, 16 << 10]),
         tail_cache_bytes: pick(rng, &[4 << 10, 32 << 10, 2 << 20]),
+        // No draw either. The lower two fall among the sizes of the clients' batches.
+        in_place_bytes_min: match journal.base_move_bytes >> 10 {
+            4 => 8,
+            16 => 128,
+            _ => 2 << 10,
+        },
     }
 }
 

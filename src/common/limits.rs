@@ -354,6 +354,11 @@ pub const JOURNAL_UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 /// Unsynced bytes of one group's segments that are worth a sync and a new base.
 pub const BASE_MOVE_BYTES: u64 = 4 << 20;
 
+/// Batches of this many bytes or more are written once, in place in their segment. Smaller ones would not pay for the sync.
+pub const IN_PLACE_BYTES_MIN: usize = 96 << 10;
+/// Segments that are written in place at a time.
+pub const IN_PLACE_WRITES_MAX: usize = 4;
+
 /// Size at which a segment is sealed, in bytes.
 pub const SEGMENT_BYTES: u64 = 128 << 20;
 /// The size at which an archived object ends. It is in memory while it is uploaded.

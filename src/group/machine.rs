@@ -51,6 +51,11 @@ pub trait Command {
         COMMAND_BYTES_MAX
     }
 
+    /// What [`Applied::batch_at`] will be if the command appends a batch. The batch then fills the rest of the command.
+    fn batch_at(_command: &Bytes) -> Option<u32> {
+        None
+    }
+
     /// Whether the command adds data, and is therefore rejected while the disks are full. Deletes and trims are still
     /// allowed.
     fn adds_data(command: &Bytes) -> bool;

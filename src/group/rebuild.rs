@@ -16,7 +16,7 @@ use balsa_storage::segments::{EntryKind, Frame, Item};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType};
-use raft::GetEntriesContext;
+use raft::{GetEntriesContext, Storage};
 use std::ops::Range;
 
 pub struct Rebuilding<S> {
@@ -195,6 +195,16 @@ impl<S: StateMachine> Replica<S> {
             applied: Rebuilding::with(replay, &self.applied),
             rest: rest.unwrap_or_default(),
         }
+    }
+
+    /// The entries with these indexes that are not applied yet, as of the last effects.
+    pub(crate) fn unapplied(&self, indexes: Range<LogIndex>) -> Vec<Entry> {
+        let first = indexes.start.max(self.applied.index.next()).min(indexes.end);
+        if first == indexes.end {
+            return Vec::new();
+        }
+        let entries = self.raw_node.store().entries(first.0, indexes.end.0, None, GetEntriesContext::empty(false));
+        entries.expect("entries stay in memory until they are applied")
     }
 }
 

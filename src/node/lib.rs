@@ -539,6 +539,7 @@ impl Starting<'_> {
             segment_bytes: config.segment_bytes,
             index_stride_bytes: world.sizes.index_stride_bytes,
             tail_cache_bytes: world.sizes.tail_cache_bytes,
+            in_place_bytes_min: world.sizes.in_place_bytes_min,
             ..SegmentsOptions::of(GroupId::CATALOG)
         };
         let mut replica = ReplicaOptions::new(GroupId::CATALOG, ReplicaId::founding(dir.node()), boot);

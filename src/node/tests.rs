@@ -143,7 +143,8 @@ fn only_damage_counts_as_corruption() {
 #[tokio::test]
 async fn replicas_get_their_node_their_level_and_the_sizes_of_their_world() {
     let journal = JournalOptions { restated_bytes_max: 44 << 20, ..JournalOptions::default() };
-    let sizes = Sizes { journal, unsynced_bytes_max: 11, index_stride_bytes: 22, tail_cache_bytes: 33 };
+    let sizes =
+        Sizes { journal, unsynced_bytes_max: 11, index_stride_bytes: 22, tail_cache_bytes: 33, in_place_bytes_min: 44 };
     let (config, world, log) = (config(""), World { sizes, level: Level(2), ..world() }, telemetry::silent_logger());
     let mut dir = dir_in(&world).await;
     dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap();

@@ -2,7 +2,9 @@
 
 use balsa_common::clock::Clock;
 use balsa_common::level::Level;
-use balsa_common::limits::{JOURNAL_UNSYNCED_BYTES_MAX, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES};
+use balsa_common::limits::{
+    IN_PLACE_BYTES_MIN, JOURNAL_UNSYNCED_BYTES_MAX, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES,
+};
 use balsa_group::observe::Observer;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::JournalOptions;
@@ -38,6 +40,8 @@ pub struct Sizes {
     pub index_stride_bytes: u64,
     /// Bytes of a group's newest frames kept in memory for readers, and of its newest entries for followers.
     pub tail_cache_bytes: usize,
+    /// The fewest bytes of a batch that is written in place.
+    pub in_place_bytes_min: usize,
 }
 
 impl Default for Sizes {
@@ -47,6 +51,7 @@ impl Default for Sizes {
             unsynced_bytes_max: JOURNAL_UNSYNCED_BYTES_MAX,
             index_stride_bytes: SEGMENT_INDEX_STRIDE_BYTES,
             tail_cache_bytes: TAIL_CACHE_BYTES,
+            in_place_bytes_min: IN_PLACE_BYTES_MIN,
         }
     }
 }

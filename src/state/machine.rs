@@ -131,6 +131,10 @@ impl Command for Machine {
         KeysCommand::bytes_max(command).max(PartitionCommand::bytes_max(command))
     }
 
+    fn batch_at(command: &Bytes) -> Option<u32> {
+        PartitionCommand::batch_at(command)
+    }
+
     fn adds_data(command: &Bytes) -> bool {
         PartitionCommand::adds_data(command) || CatalogCommand::adds_data(command) || KeysCommand::adds_data(command)
     }

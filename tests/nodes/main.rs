@@ -51,4 +51,5 @@ mod tls;
 mod transactions;
 mod verify;
 mod views;
+mod written_once;
 mod zones;

@@ -473,6 +473,7 @@ impl<S: StateMachine> Driver<S> {
         }
         let level = self.peers.cluster_level().filter(|level| *level >= self.peers.own_level().floor());
         self.host.set_jumps(level.map_or(JumpNotices::Unclear, JumpNotices::Yes));
+        self.host.set_cluster_level(level);
         self.host.set_coordination_groups(&self.peers.coordination_groups());
         self.host.tick_groups(present, full);
         if self.siblings.is_first() {

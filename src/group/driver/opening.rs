@@ -51,7 +51,12 @@ pub async fn open<S: StateMachine>(
             info!(log, "loading a snapshot file"; "group" => %group);
         }
         let options = SegmentsOptions { group: *group, ..options.segments };
-        async move { (*group, open_segments::<S>(disk.clone(), dir, options, &state.base).await) }
+        async move {
+            match recovered.damaged.get(group) {
+                Some(damage) => (*group, Err(HostError::Recovery { group: *group, reason: damage.to_string() })),
+                None => (*group, open_segments::<S>(disk.clone(), dir, options, &state.base).await),
+            }
+        }
     });
     let (mut opening, mut opened) =
         (futures::stream::iter(Vec::from_iter(opening)).buffered(OPENED_AT_ONCE), Opened::default());

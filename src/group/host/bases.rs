@@ -98,7 +98,9 @@ impl<S: StateMachine> Hosted<S> {
     /// What the log amounted to when [`Hosted::move_base`] was called is written down.
     fn captured(&mut self, base: Box<Base>, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
         self.capturing = None;
-        if std::mem::take(&mut self.roll_wanted) && base.index > self.segments.active_base() {
+        if self.roll_wanted && !self.may_seal_after(base.index) {
+            self.base_wanted = true;
+        } else if std::mem::take(&mut self.roll_wanted) && base.index > self.segments.active_base() {
             self.segments.roll(Base::clone(&base));
         }
         if base.index > self.recorded_base {
@@ -110,9 +112,12 @@ impl<S: StateMachine> Hosted<S> {
     }
 
     /// Seals the active segment: where the log ends now or, if the state is large, where it will have ended when that
-    /// is written down.
+    /// is written down. It also waits while the journal refers to later entries there.
     pub(super) fn roll(&mut self, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
-        if self.snapshot_bytes() < LARGE_SNAPSHOT_BYTES as u64 && self.capturing.is_none() {
+        self.withdraw_from_segment(node);
+        let is_small = self.snapshot_bytes() < LARGE_SNAPSHOT_BYTES as u64;
+        if is_small && self.capturing.is_none() && self.may_seal_after(self.replica.applied_index()) {
+            self.roll_wanted = false;
             self.segments.roll(self.replica.base());
         } else if !std::mem::replace(&mut self.roll_wanted, true) {
             self.move_base(node, shell);

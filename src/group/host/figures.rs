@@ -1,6 +1,9 @@
 //! The metrics of a replica. Reading them does not wake its group.
 
-use balsa_common::ids::{GroupId, Offset, ReplicaId, Term};
+use super::Host;
+use crate::machine::StateMachine;
+use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId, Term};
+use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 /// What a replica holds, as far as it has applied its log.
@@ -46,5 +49,23 @@ impl AddAssign for Volume {
     fn add_assign(&mut self, more: Volume) {
         self.records += more.records;
         self.bytes += more.bytes;
+    }
+}
+
+impl<S: StateMachine> Host<S> {
+    /// By how many entries each member is behind, for the groups led here in which one can be.
+    #[must_use]
+    pub fn lags(&self) -> BTreeMap<GroupId, Vec<(NodeId, u64)>> {
+        let lags = |group: &GroupId| Some((*group, self.groups.get(group)?.replica.lags()?));
+        self.node.awake.union(&self.node.quiesced_without_member).filter_map(lags).collect()
+    }
+
+    /// For each node, the number of active groups led here in which it is still catching up.
+    #[must_use]
+    pub fn fed(&self) -> BTreeMap<NodeId, u32> {
+        let mut fed = BTreeMap::new();
+        let awake = self.node.awake.iter().filter_map(|group| self.groups.get(group));
+        awake.flat_map(|hosted| hosted.replica.fed_nodes()).for_each(|node| *fed.entry(node).or_default() += 1);
+        fed
     }
 }

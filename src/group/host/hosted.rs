@@ -49,6 +49,8 @@ pub struct Hosted<S: StateMachine> {
     pub(super) restoring: bool,
     /// The active segment is to be sealed where that ends.
     pub(super) roll_wanted: bool,
+    /// The group commit that ends the journal's references to places that were given up.
+    pub(super) places_free_at: Option<u64>,
     /// The base to record once the flush under way is synced.
     pub(super) moving_base: Option<Box<Base>>,
     /// The file that has its state, if that is large.
@@ -106,6 +108,7 @@ impl<S: StateMachine> Hosted<S> {
             capturing: None,
             restoring: false,
             roll_wanted: false,
+            places_free_at: None,
             moving_base: None,
             moving_state: None,
             moving_start: Offset::ZERO.into(),
@@ -287,11 +290,12 @@ impl<S: StateMachine> Hosted<S> {
         }
     }
 
-    pub(super) fn execute(&mut self, effects: Effects, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
+    pub(super) fn execute(&mut self, mut effects: Effects, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
         if effects.left {
             // It stays and votes until the catalog drops it: the group may need its vote to settle the change.
             info!(node.log, "replica is no longer a member"; "group" => %self.group);
         }
+        self.choose_places(&mut effects, node);
         let mut answers = Vec::new();
         self.with_order(node, shell, &mut answers, |order, replica, sink| order.execute(replica, effects, sink));
         if self.segments.wants_roll() {
@@ -309,6 +313,7 @@ impl<S: StateMachine> Hosted<S> {
             node.dirty.push(self.group);
         }
         self.bases_synced(through, shell);
+        self.places_synced(through, node, shell);
     }
 
     fn with_order<T: Shell<Machine = S>>(

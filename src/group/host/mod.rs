@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `hosted` | one group: its replica's effects, when it is quiescent |
 //! | `bases` | when a group's base moves, what is trimmed, how an installed snapshot replaces the segments |
+//! | `in_place` | which entries are written straight to the segment |
 //! | `fitness` | who leads when nodes come and go, disks are slow or full, or the node stops |
 //! | `conditions` | how slow disks and congested links affect the replicas |
 //! | `restoring` | where large snapshots are read |
@@ -37,6 +38,7 @@ mod figures;
 mod fitness;
 mod healing;
 mod hosted;
+mod in_place;
 mod reclaim;
 mod restoring;
 mod roles;
@@ -69,6 +71,7 @@ use super::repair::Ask;
 use super::replica::{Replica, ReplicaError, ReplicaOptions};
 use super::snapshot_file::OpenedLog;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId, TimestampMs};
+use balsa_common::level::Level;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::{GroupWrite, RecoveredGroup, StateWriter};
@@ -204,6 +207,7 @@ struct Common {
     tick: u64,
     present: Present,
     jumps: JumpNotices,
+    cluster_level: Option<Level>,
     /// Nodes whose links stand: only these are watched over, see [`quiescence`].
     connected: BTreeSet<NodeId>,
     /// The node has stepped down as leader because the disk is slow.
@@ -269,6 +273,7 @@ impl<S: StateMachine> Host<S> {
             tick: 0,
             present: Present { time: TimestampMs::ZERO, trust: ClockTrust::Untrusted },
             jumps: JumpNotices::No,
+            cluster_level: None,
             connected: BTreeSet::new(),
             retired: false,
             stopping: false,
@@ -643,22 +648,6 @@ impl<S: StateMachine> Host<S> {
         awake.retain(|group| self.groups.get_mut(group).is_some_and(|hosted| hosted.tick(&mut self.node)));
         self.node.awake.append(&mut awake);
         self.leave_full_leadership();
-    }
-
-    /// By how many entries each member is behind, for the groups led here in which one can be.
-    #[must_use]
-    pub fn lags(&self) -> BTreeMap<GroupId, Vec<(NodeId, u64)>> {
-        let lags = |group: &GroupId| Some((*group, self.groups.get(group)?.replica.lags()?));
-        self.node.awake.union(&self.node.quiesced_without_member).filter_map(lags).collect()
-    }
-
-    /// For each node, the number of active groups led here in which it is still catching up.
-    #[must_use]
-    pub fn fed(&self) -> BTreeMap<NodeId, u32> {
-        let mut fed = BTreeMap::new();
-        let awake = self.node.awake.iter().filter_map(|group| self.groups.get(group));
-        awake.flat_map(|hosted| hosted.replica.fed_nodes()).for_each(|node| *fed.entry(node).or_default() += 1);
-        fed
     }
 
     /// A job came back.

@@ -8,6 +8,7 @@ mod conditions;
 mod fitness;
 mod healing;
 mod hosting;
+mod in_place;
 mod log_lines;
 mod node;
 mod reclaim;

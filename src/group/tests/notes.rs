@@ -30,6 +30,10 @@ impl Command for Notes {
         Some(level).filter(|_| !command.starts_with(b"unknown"))
     }
 
+    fn batch_at(command: &Bytes) -> Option<u32> {
+        command.starts_with(b"append").then_some(0)
+    }
+
     fn adds_data(command: &Bytes) -> bool {
         command.starts_with(b"append")
     }

@@ -293,6 +293,10 @@ impl Command for PartitionCommand {
         ) || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
+    fn batch_at(command: &Bytes) -> Option<u32> {
+        PartitionCommand::decode(command).ok()?.batch_position(command.len())
+    }
+
     fn is_vital(command: &Bytes) -> bool {
         matches!(
             command.first(),

@@ -16,6 +16,27 @@ use std::sync::Arc;
 
 const DONE: CommandResult = CommandResult::Done { value: 0, extra: 0 };
 
+impl PartitionCommand {
+    /// Where the batch starts in the encoded command, which has `len` bytes.
+    pub(super) fn batch_position(&self, len: usize) -> Option<u32> {
+        let before = |batch: &Bytes| (len - batch.len()) as u32;
+        match self {
+            PartitionCommand::Append(append) => Some(append.batch_at() as u32),
+            PartitionCommand::AppendInput { append, .. } => Some((INPUT_DIGEST_LEN + append.batch_at()) as u32),
+            PartitionCommand::Produce { .. } | PartitionCommand::ProduceOn { .. } => Some(PRODUCED_AT as u32),
+            PartitionCommand::Transaction(decoded) => decoded.batch_at(),
+            PartitionCommand::Idempotent(IdempotentCommand::Append(..)) => Some(idempotency::BATCH_AT),
+            PartitionCommand::Request(request) => request.append().map(|append| before(&append.batch)),
+            PartitionCommand::Mirror(decoded) => decoded.batch().map(before),
+            PartitionCommand::Conditional(outer) => {
+                let inner = PartitionCommand::decode(&outer.append).ok()?;
+                Some(before(&outer.append) + inner.batch_position(outer.append.len())?)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl PartitionMachine {
     /// `before` is the log time of the previous entry.
     pub(super) fn apply_by_rules(
@@ -78,16 +99,11 @@ impl PartitionMachine {
         if let Some(result) = self.result_if_read_only(&decoded) {
             return result.into();
         }
-        let (mut batch_at, mut answer) = (None, Bytes::new());
+        let batch_at = decoded.batch_position(command.len());
+        let mut answer = Bytes::new();
         let decided = match decoded {
-            PartitionCommand::Append(append) => {
-                batch_at = Some(append.batch_at() as u32);
-                self.append(&append, None)
-            }
-            PartitionCommand::AppendInput { input_digest, append } => {
-                batch_at = Some((INPUT_DIGEST_LEN + append.batch_at()) as u32);
-                self.append(&append, Some(input_digest))
-            }
+            PartitionCommand::Append(append) => self.append(&append, None),
+            PartitionCommand::AppendInput { input_digest, append } => self.append(&append, Some(input_digest)),
             PartitionCommand::QueryInput { producer } => self.query_input(producer),
             PartitionCommand::OpenSession { name } => self.open(place.index, name, 0),
             PartitionCommand::OpenUnnamedSession => self.open(place.index, None, UNNAMED_SESSIONS_RESERVED),
@@ -100,35 +116,23 @@ impl PartitionMachine {
             PartitionCommand::LetGo { as_of, offset } => self.trim_for_retention(as_of, offset),
             PartitionCommand::TakenOver { leap } => self.taken_over(place, leap),
             PartitionCommand::Compaction(decoded) => self.compact(place.index, decoded, command),
-            PartitionCommand::Transaction(decoded) => {
-                batch_at = decoded.batch_at();
-                self.transact(place.index, decoded)
-            }
+            PartitionCommand::Transaction(decoded) => self.transact(place.index, decoded),
             PartitionCommand::Queue(decoded) => match self.change_queue(decoded) {
                 Ok((result, answer)) => return Applied { result, batch_at: None, answer },
                 Err(rejection) => Err(rejection),
             },
-            PartitionCommand::Idempotent(decoded) => {
-                batch_at = matches!(decoded, IdempotentCommand::Append(..)).then_some(idempotency::BATCH_AT);
-                self.apply_idempotent(decoded)
-            }
+            PartitionCommand::Idempotent(decoded) => self.apply_idempotent(decoded),
             PartitionCommand::Conditional(decoded) => return self.apply_conditional(place, &decoded, command.len()),
             PartitionCommand::ListFences => return self.list_fences(),
             PartitionCommand::RemoveFence { name } => Ok(self.remove_fence(&name)),
             PartitionCommand::SetRules(rules) => Ok(self.set_rules(rules)),
-            PartitionCommand::Request(request) => {
-                batch_at = request.append().map(|append| (command.len() - append.batch.len()) as u32);
-                self.apply_request(&request).map(|applied| {
-                    answer = applied.answer;
-                    applied.result
-                })
-            }
+            PartitionCommand::Request(request) => self.apply_request(&request).map(|applied| {
+                answer = applied.answer;
+                applied.result
+            }),
             PartitionCommand::SavePage(page) => self.outcomes.save(&page, place.index, self.tail).map(|()| DONE),
             PartitionCommand::MovePage(page) => self.outcomes.move_page(&page, place.index, self.tail).map(|()| DONE),
-            PartitionCommand::Mirror(decoded) => {
-                batch_at = decoded.batch().map(|batch| (command.len() - batch.len()) as u32);
-                self.apply_mirrored(place.index, decoded)
-            }
+            PartitionCommand::Mirror(decoded) => self.apply_mirrored(place.index, decoded),
             PartitionCommand::Archive(decoded) => self.change_archive(place, decoded),
             PartitionCommand::Jump { from } => Ok(self.jump(before, from)),
             PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time } => {
@@ -136,12 +140,8 @@ impl PartitionMachine {
                 let switched = Arc::make_mut(types).switch(as_of, has_log_time, self.start..self.tail);
                 switched.map(|()| CommandResult::Done { value: self.tail.0, extra: 0 })
             }
-            PartitionCommand::Produce { batch } => {
-                batch_at = Some(PRODUCED_AT as u32);
-                self.produce(&batch, false)
-            }
+            PartitionCommand::Produce { batch } => self.produce(&batch, false),
             PartitionCommand::ProduceOn { batch } => {
-                batch_at = Some(PRODUCED_AT as u32);
                 self.check_outside_transaction(&batch).and_then(|()| self.produce(&batch, true))
             }
         };

@@ -56,6 +56,23 @@ pub enum OpenMode {
     ReadOnly,
 }
 
+/// Bytes for several places in an existing file.
+#[derive(Default)]
+pub struct Overwrite {
+    /// Each with its position.
+    pub pieces: Vec<(u64, Bytes)>,
+    /// If the file ends before a piece does, it is first preallocated to this length.
+    pub allocate_to: u64,
+}
+
+impl Overwrite {
+    /// The position and length to preallocate in a file of `len` bytes.
+    fn allocation(&self, len: u64) -> Option<(u64, u64)> {
+        let end = self.pieces.iter().map(|(position, bytes)| position + bytes.len() as u64).max()?;
+        (len < end).then(|| (len, self.allocate_to.max(end) - len))
+    }
+}
+
 /// A file system as one node sees it. Paths are used as they come.
 ///
 /// A future may be dropped before it is done: what was asked for then happens all the same, or not at all, and only its
@@ -82,6 +99,31 @@ pub trait Disk: Send + Sync + 'static {
     /// Takes an exclusive lock on a file, creating it; held until the guard is dropped or the process ends. Fails with
     /// `WouldBlock` while another process holds it.
     fn lock(&self, path: &Path) -> BoxFuture<io::Result<Box<dyn LockGuard>>>;
+    /// Opens a file, writes to it and syncs it, without waiting for the journal or for [`Lane::Bulk`]. Returns false if the file
+    /// cannot be opened or there is no room; any part may then be written.
+    ///
+    /// It uses its own descriptor, because a failed sync is reported once to each. So neither this nor a concurrent writer can miss
+    /// a failure.
+    fn overwrite(&self, path: &Path, overwrite: Overwrite) -> BoxFuture<io::Result<bool>> {
+        let opened = self.open(path, OpenMode::Existing, Lane::Journal);
+        Box::pin(async move {
+            let Ok(file) = opened.await else { return Ok(false) };
+            let written = async {
+                if let Some((position, len)) = overwrite.allocation(file.len().await?) {
+                    file.allocate(position, len).await?;
+                }
+                for (position, bytes) in overwrite.pieces {
+                    file.write_at(position, vec![bytes]).await?;
+                }
+                Ok(())
+            };
+            match written.await {
+                Ok(()) => file.sync().await.map(|()| true),
+                Err(error) if is_no_room(&error) => Ok(false),
+                Err(error) => Err(error),
+            }
+        })
+    }
     /// For how long the oldest running operation of [`Lane::Bulk`] has run.
     fn longest_bulk_operation(&self) -> Duration {
         Duration::ZERO
@@ -122,9 +164,8 @@ pub trait DiskFile: Send + Sync + 'static {
     fn is_clear_from(&self, position: u64) -> BoxFuture<io::Result<bool>>;
     /// Writes zeros over `[position, position + len)`, so that later writes there change no metadata.
     fn fill_zero(&self, position: u64, len: u64) -> BoxFuture<io::Result<()>>;
-    /// Takes room for `[position, position + len)`, which reads as zeros. Later writes there don't fail for want of
-    /// room, if the file system keeps its word. Unlike with [`DiskFile::fill_zero`] they may change metadata, and no
-    /// zeros are written where the file system can do without.
+    /// Reserves disk space for `[position, position + len)`, if the file system supports that. Existing data is kept, and what is
+    /// added reads as zeros. Unlike after [`DiskFile::fill_zero`], later writes there may change metadata.
     fn allocate(&self, position: u64, len: u64) -> BoxFuture<io::Result<()>>;
 }
 

@@ -1,7 +1,7 @@
 //! The real disk: `std::fs` on dedicated threads, off the event loop.
 //!
-//! One thread serves [`Lane::Journal`], one [`Lane::Fill`] and two [`Lane::Bulk`]. So a journal sync never waits for a
-//! cold read, and preparing the next journal file never waits for segment syncs.
+//! One thread serves [`Lane::Journal`], one [`Lane::Fill`], two [`Lane::Bulk`] and four [`Disk::overwrite`]. So no append waits for
+//! a cold read, and preparing the next journal file never waits for segment syncs.
 //!
 //! An interrupted call or a short write is continued, but a failed write or sync is reported and never retried. After a
 //! failed sync Linux marks the pages clean, and a second sync would falsely report success (Rebello et al. 2020).
@@ -16,9 +16,10 @@
 use super::deletion::{self, Deletions};
 use super::descriptors::Counted;
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
-use super::{descriptors, memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
+use super::{descriptors, is_no_room, memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode, Overwrite};
 use balsa_common::directories;
 use balsa_common::file_lock::FileLock;
+use balsa_common::limits::IN_PLACE_WRITES_MAX;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -42,6 +43,7 @@ pub struct RealDisk {
     journal: Arc<Threads>,
     fill: Arc<Threads>,
     bulk: Arc<Threads>,
+    in_place: Arc<Threads>,
     dir_syncs: Arc<DirSyncs>,
     deletions: Arc<Deletions>,
 }
@@ -52,11 +54,19 @@ impl RealDisk {
     /// # Errors
     /// If the system refuses a thread, or the memory.
     pub fn new() -> io::Result<RealDisk> {
-        memory::reserve(JOURNAL_THREADS + FILL_THREADS + BULK_THREADS)?;
+        memory::reserve(JOURNAL_THREADS + FILL_THREADS + BULK_THREADS + IN_PLACE_WRITES_MAX)?;
         let journal = Arc::new(Threads::start("disk-journal", JOURNAL_THREADS)?);
         let fill = Arc::new(Threads::start("disk-fill", FILL_THREADS)?);
         let bulk = Arc::new(Threads::start("disk-bulk", BULK_THREADS)?);
-        Ok(RealDisk { journal, fill, bulk, dir_syncs: Arc::default(), deletions: Arc::new(Deletions::start()?) })
+        let in_place = Arc::new(Threads::start("disk-in-place", IN_PLACE_WRITES_MAX)?);
+        Ok(RealDisk {
+            journal,
+            fill,
+            bulk,
+            in_place,
+            dir_syncs: Arc::default(),
+            deletions: Arc::new(Deletions::start()?),
+        })
     }
 
     fn lane(&self, lane: Lane) -> &Arc<Threads> {
@@ -80,34 +90,7 @@ impl RealDisk {
     fn try_open(&self, path: &Path, mode: OpenMode, lane: Lane) -> BoxFuture<io::Result<Arc<dyn DiskFile>>> {
         let (path, threads) = (path.to_owned(), self.lane(lane).clone());
         self.lane(lane).run(move || {
-            let mut options = OpenOptions::new();
-            match mode {
-                OpenMode::Existing => options.read(true).write(true),
-                OpenMode::CreateNew => options.read(true).write(true).create_new(true),
-                OpenMode::ReadOnly => options.read(true),
-            };
-            let blocks = match lane {
-                Lane::Journal | Lane::Fill => Blocks::JOURNAL,
-                Lane::Bulk => Blocks::BULK,
-            };
-            let file = options.open(&path)?;
-            deletion::protect(&file, &path)?;
-            let direct = match mode {
-                OpenMode::ReadOnly => OnceLock::from(None),
-                OpenMode::Existing | OpenMode::CreateNew => OnceLock::new(),
-            };
-            let last_write = (lane == Lane::Bulk).then(|| match mode {
-                OpenMode::CreateNew => LastWrite::long_ago(),
-                OpenMode::Existing | OpenMode::ReadOnly => LastWrite::now(),
-            });
-            let opened = Opened {
-                file,
-                _counted: Counted::new(),
-                blocks,
-                direct,
-                direct_refused: AtomicBool::new(false),
-                last_write,
-            };
+            let opened = Opened::open(&path, mode, lane)?;
             Ok(Arc::new(RealFile { opened: Arc::new(opened), threads }) as Arc<dyn DiskFile>)
         })
     }
@@ -198,6 +181,18 @@ impl Disk for RealDisk {
     fn lock(&self, path: &Path) -> BoxFuture<io::Result<Box<dyn LockGuard>>> {
         let path = path.to_owned();
         self.bulk.run(move || Ok(Box::new(FileLock::try_acquire(&path)?) as Box<dyn LockGuard>))
+    }
+
+    fn overwrite(&self, path: &Path, overwrite: Overwrite) -> BoxFuture<io::Result<bool>> {
+        let path = path.to_owned();
+        self.in_place.run(move || {
+            let Ok(opened) = Opened::open(&path, OpenMode::Existing, Lane::Bulk) else { return Ok(false) };
+            match opened.overwrite(overwrite) {
+                Ok(()) => sync(&opened.file).map(|()| true),
+                Err(error) if is_no_room(&error) => Ok(false),
+                Err(error) => Err(error),
+            }
+        })
     }
 
     fn longest_bulk_operation(&self) -> Duration {
@@ -304,18 +299,49 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> BoxFuture<io::Result<()>> {
-        self.run(move |opened| {
-            // Existing data there would stay unchanged.
-            let beyond = opened.file.metadata()?.len() <= position;
-            if beyond && reserve(&opened.file, position, len)? {
-                return Ok(());
-            }
-            opened.fill_zero(position, len)
-        })
+        self.run(move |opened| reserve(&opened.file, position, len))
     }
 }
 
 impl Opened {
+    fn open(path: &Path, mode: OpenMode, lane: Lane) -> io::Result<Opened> {
+        let mut options = OpenOptions::new();
+        match mode {
+            OpenMode::Existing => options.read(true).write(true),
+            OpenMode::CreateNew => options.read(true).write(true).create_new(true),
+            OpenMode::ReadOnly => options.read(true),
+        };
+        let blocks = match lane {
+            Lane::Journal | Lane::Fill => Blocks::JOURNAL,
+            Lane::Bulk => Blocks::BULK,
+        };
+        let file = options.open(path)?;
+        deletion::protect(&file, path)?;
+        let direct = match mode {
+            OpenMode::ReadOnly => OnceLock::from(None),
+            OpenMode::Existing | OpenMode::CreateNew => OnceLock::new(),
+        };
+        let last_write = (lane == Lane::Bulk).then(|| match mode {
+            OpenMode::CreateNew => LastWrite::long_ago(),
+            OpenMode::Existing | OpenMode::ReadOnly => LastWrite::now(),
+        });
+        Ok(Opened {
+            file,
+            _counted: Counted::new(),
+            blocks,
+            direct,
+            direct_refused: AtomicBool::new(false),
+            last_write,
+        })
+    }
+
+    fn overwrite(&self, overwrite: Overwrite) -> io::Result<()> {
+        if let Some((position, len)) = overwrite.allocation(self.file.metadata()?.len()) {
+            reserve(&self.file, position, len)?;
+        }
+        overwrite.pieces.into_iter().try_for_each(|(position, bytes)| self.write(position, vec![bytes], Pace::none()))
+    }
+
     fn pace<'a>(&self, queue: &'a Queue) -> Pace<'a> {
         self.last_write.as_ref().map_or(Pace::none(), |last| last.pace_of_next(queue))
     }
@@ -420,23 +446,23 @@ fn split_off(parts: &mut Vec<Bytes>, at: u64) -> Vec<Bytes> {
     Vec::new()
 }
 
-/// Has the file system set room aside; false if it can't.
+/// Has the file system set room aside, if it can.
 #[cfg(target_os = "linux")]
-fn reserve(file: &File, position: u64, len: u64) -> io::Result<bool> {
+fn reserve(file: &File, position: u64, len: u64) -> io::Result<()> {
     use rustix::io::Errno;
     loop {
         match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), position, len) {
-            Ok(()) => return Ok(true),
+            Ok(()) => return Ok(()),
             Err(Errno::INTR) => {}
             Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::IO)) => return Err(error.into()),
-            Err(_) => return Ok(false), // not known here, or not allowed
+            Err(_) => return Ok(()), // not known here, or not allowed
         }
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn reserve(_file: &File, _position: u64, _len: u64) -> io::Result<bool> {
-    Ok(false)
+fn reserve(_file: &File, _position: u64, _len: u64) -> io::Result<()> {
+    Ok(())
 }
 
 /// Whether the block that contains `position` is zero from there on, and nothing was ever written after it.
@@ -452,7 +478,7 @@ fn is_clear_from(file: &File, position: u64) -> io::Result<bool> {
 #[cfg(not(target_os = "linux"))]
 use self::reads_as_zeros_from as is_clear_from;
 
-/// Without `fallocate`, preallocated space is filled with zeros, which only a read can tell from data. Gives up on a
+/// Without `SEEK_DATA`, only a read can tell zeros from data. Gives up on a
 /// remainder that is much longer than what segments preallocate.
 #[cfg(any(test, not(target_os = "linux")))]
 pub(super) fn reads_as_zeros_from(file: &File, position: u64) -> io::Result<bool> {

@@ -6,7 +6,8 @@
 //! *frozen*: it returns errors and writes nothing, so that tasks that outlive their node cannot affect the restarted
 //! one.
 //!
-//! After a failed sync its data stays uncertain permanently: as on Linux, a later successful sync does not cover it.
+//! After a failed sync its data stays uncertain permanently: as on Linux, a later successful sync does not cover it. The
+//! failure is also reported once to every other handle that was open then.
 //!
 //! Tests inject faults: a failure or hang of the n-th write or sync, a capacity, delays, bit rot. The disk injects none
 //! by itself. Futures are ready immediately unless a delay or a hang was requested, so pure tests need no runtime. An
@@ -23,6 +24,7 @@ use state::{not_found, Change, Node, State};
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -360,13 +362,13 @@ impl Disk for SimDisk {
             let operation = self.name_operation(OperationKind::Create, &path);
             return self.perform(operation, move |state| {
                 let inode = state.create(&path)?;
-                Ok(Arc::new(SimFile { disk, path, inode, writable: true }) as Arc<dyn DiskFile>)
+                Ok(Arc::new(SimFile::new(disk, path, inode, mode, state)) as Arc<dyn DiskFile>)
             });
         }
         let operation = self.name_operation(OperationKind::Read, &path);
         self.perform(operation, move |state| {
             let inode = state.file(&path)?;
-            Ok(Arc::new(SimFile { disk, path, inode, writable: mode == OpenMode::Existing }) as Arc<dyn DiskFile>)
+            Ok(Arc::new(SimFile::new(disk, path, inode, mode, state)) as Arc<dyn DiskFile>)
         })
     }
 
@@ -492,9 +494,16 @@ struct SimFile {
     path: PathBuf,
     inode: u64,
     writable: bool,
+    /// How many of the file's failed syncs this handle has reported, or came too late for.
+    failed_syncs: Arc<AtomicU32>,
 }
 
 impl SimFile {
+    fn new(disk: SimDisk, path: PathBuf, inode: u64, mode: OpenMode, state: &State) -> SimFile {
+        let failed_syncs = Arc::new(state.failed_syncs(inode).into());
+        SimFile { disk, path, inode, writable: mode != OpenMode::ReadOnly, failed_syncs }
+    }
+
     fn operation(&self, kind: OperationKind, position: u64, len: u64) -> Operation {
         Operation { kind, path: self.path.clone(), position, len }
     }
@@ -564,11 +573,15 @@ impl DiskFile for SimFile {
         let file = self.clone();
         let operation = self.operation(OperationKind::Sync, 0, 0);
         Box::pin(async move {
-            if let Some(kind) = file.fault(&operation).await? {
-                file.disk.state().doubt(file.inode);
-                return Err(injected(kind, &operation));
-            }
+            let fault = file.fault(&operation).await?;
             let mut state = file.disk.state();
+            if fault.is_some() {
+                state.doubt(file.inode);
+            }
+            let failed_syncs = state.failed_syncs(file.inode);
+            if file.failed_syncs.swap(failed_syncs, Ordering::Relaxed) < failed_syncs || fault.is_some() {
+                return Err(injected(fault.unwrap_or(io::ErrorKind::Other), &operation));
+            }
             state.sync(file.inode)?;
             finish(state, operation);
             Ok(())
@@ -599,6 +612,6 @@ impl DiskFile for SimFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> BoxFuture<io::Result<()>> {
-        self.fill_zero(position, len)
+        self.change(self.operation(OperationKind::Write, position, len), vec![Change::Grow(position + len)])
     }
 }

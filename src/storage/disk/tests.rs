@@ -118,6 +118,7 @@ async fn long_writes_replace_what_was_read(disk: &dyn Disk, dir: &Path) -> io::R
     let path = dir.join("long");
     let file = disk.open(&path, OpenMode::CreateNew, Lane::Bulk).await?;
     file.allocate(0, 6 << 20).await?;
+    file.set_len(6 << 20).await?;
     let mut expected = vec![0; 6 << 20];
     for (byte, position, len) in [
         (1, 700, 100_000),
@@ -148,13 +149,21 @@ async fn lengths_and_zeros(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     file.fill_zero(20, 10).await?;
     assert_eq!(file.len().await?, 30);
     file.allocate(30, 70_000).await?;
+    file.set_len(70_030).await?;
     file.write_at(40, vec![Bytes::from_static(b"within")]).await?;
     assert!(!file.is_clear_from(0).await? && !file.is_clear_from(45).await?, "what was written was overlooked");
     assert_eq!(&file.read_at(10, 1 << 20).await?[..], [&[0; 30][..], b"within", &vec![0; 69_984]].concat());
     file.write_at(60_000, vec![Bytes::from_static(b"far")]).await?;
     assert!(!file.is_clear_from(46).await?, "what was written in a later block was overlooked");
     file.allocate(38, 4).await?;
-    assert_eq!(&file.read_at(36, 12).await?[..], b"\0\0\0\0\0\0thin\0\0", "what lay there went");
+    assert_eq!(&file.read_at(36, 12).await?[..], b"\0\0\0\0within\0\0", "existing data is kept");
+
+    let pieces = vec![(41, Bytes::from_static(b"I")), (128 << 10, Bytes::from(vec![9; 128 << 10]))];
+    let overwrite = || super::Overwrite { pieces: pieces.clone(), allocate_to: 1 << 20 };
+    assert!(disk.overwrite(&dir.join("zeros"), overwrite()).await?);
+    assert_eq!(&file.read_at(40, 6).await?[..], b"wIthin");
+    assert_eq!(file.read_at(128 << 10, 128 << 10).await?, pieces[1].1);
+    assert!(!disk.overwrite(&dir.join("absent"), overwrite()).await?, "it creates no file");
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 
 use super::Report;
 use crate::disk::Disk;
-use crate::journal::format::{Boundary, FrameHeader, FrameKind};
+use crate::journal::format::{Boundary, FrameHeader, FrameKind, ENTRY_IN_PLACE};
 use crate::journal::inspect::{inspect, FileReport, FileStatus, Inspection};
 use crate::journal::scan::{GroupCommit, JournalFrame};
 use balsa_common::telemetry::chain;
@@ -129,9 +129,11 @@ fn group_commit_lines(group_commit: &GroupCommit, report: &mut Report<'_>) {
 fn frame_line(JournalFrame { position, header, payload }: &JournalFrame, report: &mut Report<'_>) {
     let FrameHeader { kind, group, index, term, extra, .. } = *header;
     let is_hard_state = matches!(kind, FrameKind::HardState | FrameKind::HardStateCopy | FrameKind::RestatedHardState);
+    let is_in_place = matches!(kind, FrameKind::Entry | FrameKind::RestatedEntry) && header.detail == ENTRY_IN_PLACE;
     let (kind, vote, bytes) = (kind_text(kind), is_hard_state.then_some(extra), payload.len());
     let what = match vote {
         Some(vote) => format!("term {term} vote {vote} commit {index}"),
+        None if is_in_place => format!("index {index} term {term}, {bytes} bytes; the rest is in the segment"),
         None => format!("index {index} term {term}, {bytes} bytes"),
     };
     let json = json!({
@@ -148,6 +150,7 @@ fn kind_text(kind: FrameKind) -> &'static str {
         FrameKind::HardState => "hard state",
         FrameKind::Removed => "removed",
         FrameKind::HardStateCopy => "hard state, copy",
+        FrameKind::InlinedEntry => "inlined entry",
         FrameKind::RestatedBase => "restated base",
         FrameKind::RestatedEntry => "restated entry",
         FrameKind::RestatedHardState => "restated hard state",

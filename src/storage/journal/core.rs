@@ -17,7 +17,7 @@ use super::restating::{Allowance, Checkpoint, Progress};
 use super::split::{encoded_len_max, split};
 use super::states::{write_state, StateFiles, StateWriter};
 use super::upkeep::UpkeepJob;
-use super::{GroupWrite, JournalOptions};
+use super::{in_place, GroupWrite, JournalOptions};
 use crate::disk::{Disk, DiskFile, Lane};
 use balsa_common::ids::GroupId;
 use balsa_common::limits::SMALL_BYTES_MAX;
@@ -208,7 +208,8 @@ impl Journal {
         self.stopped = Some(format!("{error}{cause}"));
     }
 
-    async fn write_parts(&mut self, writes: Vec<GroupWrite>) -> Result<(), JournalError> {
+    async fn write_parts(&mut self, mut writes: Vec<GroupWrite>) -> Result<(), JournalError> {
+        in_place::write(&*self.disk, &self.dir, &mut writes).await?;
         let erases = writes.iter().any(|write| write.erases);
         for part in split(writes, self.options.group_commit_bytes_max) {
             self.write_live(part).await?;
@@ -222,7 +223,7 @@ impl Journal {
         self.advance_job()
     }
 
-    async fn write_live(&mut self, writes: Vec<GroupWrite>) -> Result<(), JournalError> {
+    pub(super) async fn write_live(&mut self, writes: Vec<GroupWrite>) -> Result<(), JournalError> {
         let bases = self.store_states(&writes).await?;
         let live: u64 = writes.iter().map(encoded_len_max).sum();
         let span = sector_up(GROUP_COMMIT_HEADER_LEN as u64 + live) + 2 * SECTOR;
@@ -294,6 +295,9 @@ impl Journal {
         let (id, hard_state, removed) = (write.group, write.hard_state, write.removed);
         if let Some(file) = base.as_ref().and_then(|base| base.file) {
             self.states.refer(file.id, self.file.entry.epoch);
+        }
+        for entry in write.entries.iter().filter(|_| write.inlines) {
+            builder.push(&entry_draft(FrameKind::InlinedEntry, id, entry));
         }
         let outcome = self.groups.apply(write, base.clone(), &self.options);
         let outcome = outcome.map_err(|reason| JournalError::Refused { group: id, reason })?;

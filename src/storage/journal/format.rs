@@ -208,6 +208,8 @@ pub enum FrameKind {
     Removed = 4,
     /// A hard state of the same group commit once more, in other sectors. Replay skips it.
     HardStateCopy = 5,
+    /// An entry that was written in place, now whole. It truncates nothing.
+    InlinedEntry = 6,
     /// Checkpoint: a group's base as of now; its entries as of now follow.
     RestatedBase = 8,
     /// Checkpoint: one of the group's entries as of now.
@@ -221,12 +223,13 @@ pub enum FrameKind {
 }
 
 impl FrameKind {
-    const ALL: [FrameKind; 10] = [
+    const ALL: [FrameKind; 11] = [
         FrameKind::Base,
         FrameKind::Entry,
         FrameKind::HardState,
         FrameKind::Removed,
         FrameKind::HardStateCopy,
+        FrameKind::InlinedEntry,
         FrameKind::RestatedBase,
         FrameKind::RestatedEntry,
         FrameKind::RestatedHardState,
@@ -243,6 +246,9 @@ impl FrameKind {
 pub(crate) const BASE_STATE_IN_FILE: u8 = 1;
 /// In [`FrameHeader::detail`] of a base: all entries that the group had are void.
 pub(crate) const BASE_VOIDS_ENTRIES: u8 = 2;
+
+/// In [`FrameHeader::detail`] of an entry, instead of Raft's type: a normal entry whose data is a reference to its segment.
+pub(crate) const ENTRY_IN_PLACE: u8 = 0x40;
 
 /// In [`FrameHeader::detail`] of restated tombstones: a generation follows each group.
 pub(crate) const TOMBSTONES_WITH_GENERATIONS: u8 = 1;

@@ -1,8 +1,9 @@
 //! Converts a group's data to frames and back. Pure.
 
 use super::base::Base;
-use super::format::{FrameDraft, FrameHeader, FrameKind, BASE_STATE_IN_FILE};
+use super::format::{FrameDraft, FrameHeader, FrameKind, BASE_STATE_IN_FILE, ENTRY_IN_PLACE};
 use super::groups::{StateFile, StoredBase, STATE_REFERENCE_LEN};
+use super::reference::Reference;
 use balsa_common::ids::{Digest, GroupId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{Entry, EntryType, HardState};
@@ -23,14 +24,18 @@ pub(super) fn entry_draft(kind: FrameKind, group: GroupId, entry: &Entry) -> Fra
 
 /// The entry of a frame; its data is copied, so that it does not hold on to a whole file's bytes.
 pub(super) fn entry_of(header: &FrameHeader, payload: &[u8]) -> Option<Entry> {
-    let entry_type = EntryType::try_from(i32::from(header.detail & !ENTRY_SYNC_LOG)).ok()?;
     let data_len = payload.len().checked_sub(usize::try_from(header.extra).ok()?)?;
     let (data, context) = payload.split_at(data_len);
+    let data = Bytes::copy_from_slice(data);
+    let entry_type = match header.detail & !ENTRY_SYNC_LOG {
+        ENTRY_IN_PLACE => Reference::decode(&data).map(|_| ENTRY_IN_PLACE.into())?,
+        other => EntryType::try_from(i32::from(other)).ok()?.into(),
+    };
     Some(Entry {
-        entry_type: entry_type as i32,
+        entry_type,
         term: header.term,
         index: header.index,
-        data: Bytes::copy_from_slice(data),
+        data,
         sync_log: header.detail & ENTRY_SYNC_LOG != 0,
         context: Bytes::copy_from_slice(context),
     })

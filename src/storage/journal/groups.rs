@@ -6,6 +6,7 @@
 
 use super::base::Base;
 use super::format::FRAME_HEADER_LEN;
+use super::reference::bytes_in_place;
 use super::{GroupWrite, JournalOptions};
 use balsa_common::ids::{Digest, GroupId, LogIndex};
 use balsa_common::kept_bytes::Room;
@@ -40,8 +41,10 @@ pub(super) struct Group {
     room: Room,
     /// Bytes that a restatement of base and hard state takes.
     fixed_bytes: u64,
-    /// Bytes that a restatement of the entries takes.
+    /// Bytes of the entries, as if none were in place.
     entry_bytes: u64,
+    /// The part of `entry_bytes` that is in place, and so is never restated.
+    in_place_bytes: u64,
     /// `entry_bytes` when the group was last asked to move its base.
     asked_at: Option<u64>,
     /// The last index when quiet groups were last looked for.
@@ -51,7 +54,8 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn new(generation: u32, base: StoredBase, hard_state: HardState, entries: VecDeque<Entry>) -> Group {
         let fixed_bytes = fixed_bytes(&base);
-        let entry_bytes = entries.iter().map(entry_bytes).sum();
+        let in_place_bytes = entries.iter().map(bytes_in_place).sum();
+        let entry_bytes = entries.iter().map(whole_bytes).sum();
         Group {
             generation,
             base,
@@ -60,6 +64,7 @@ impl Group {
             room: Room::default(),
             fixed_bytes,
             entry_bytes,
+            in_place_bytes,
             asked_at: None,
             looked_at: LogIndex(0),
         }
@@ -77,7 +82,7 @@ impl Group {
 
     /// Bytes that its restatement takes.
     pub(super) fn bytes(&self) -> u64 {
-        self.fixed_bytes + self.entry_bytes
+        self.fixed_bytes + self.entry_bytes - self.in_place_bytes
     }
 
     /// What its entries take if it was asked to move its base, and has not yet.
@@ -98,7 +103,8 @@ impl Group {
     fn move_base(&mut self, base: StoredBase, voids: bool) {
         let forgotten = if voids { self.entries.len() } else { (base.base.index.0 - self.base.base.index.0) as usize };
         for entry in self.entries.drain(..forgotten) {
-            self.entry_bytes -= entry_bytes(&entry);
+            self.entry_bytes -= whole_bytes(&entry);
+            self.in_place_bytes -= bytes_in_place(&entry);
         }
         self.entries.shrink_to(2 * self.entries.len());
         self.fixed_bytes = fixed_bytes(&base);
@@ -115,17 +121,35 @@ impl Group {
         }
         let kept = (first - base.0 - 1) as usize;
         for entry in self.entries.drain(kept..) {
-            self.entry_bytes -= entry_bytes(&entry);
+            self.entry_bytes -= whole_bytes(&entry);
+            self.in_place_bytes -= bytes_in_place(&entry);
         }
         for (entry, index) in entries.into_iter().zip(first..) {
             if entry.index != index {
                 return Err(format!("found entry {} where {index} was expected", entry.index));
             }
             let data = self.room.keep_copy(entry.data, self.entry_bytes as usize);
-            self.entries.push_back(Entry { data, ..entry });
-            self.entry_bytes += self.entries.back().map_or(0, entry_bytes);
+            let entry = Entry { data, ..entry };
+            self.entry_bytes += whole_bytes(&entry);
+            self.in_place_bytes += bytes_in_place(&entry);
+            self.entries.push_back(entry);
         }
         Ok(kept)
+    }
+
+    /// Replaces entries, which may be references, with their whole form.
+    fn inline(&mut self, entries: Vec<Entry>) -> Result<(), String> {
+        for entry in entries {
+            let at = entry.index.checked_sub(self.base.base.index.0 + 1);
+            let Some(held) = at.and_then(|at| self.entries.get_mut(at as usize)).filter(|it| it.term == entry.term)
+            else {
+                return Err(format!("entry {} of term {} is not in the log", entry.index, entry.term));
+            };
+            self.entry_bytes = self.entry_bytes - whole_bytes(held) + whole_bytes(&entry);
+            self.in_place_bytes -= bytes_in_place(held);
+            *held = entry;
+        }
+        Ok(())
     }
 
     /// Whether its own entries are a reason to ask it for a new base.
@@ -136,6 +160,11 @@ impl Group {
 
 pub(super) fn entry_bytes(entry: &Entry) -> u64 {
     (FRAME_HEADER_LEN + entry.data.len() + entry.context.len()) as u64
+}
+
+/// The bytes that an entry takes in memory until the base passes it, and in the journal after a restart.
+fn whole_bytes(entry: &Entry) -> u64 {
+    entry_bytes(entry) + bytes_in_place(entry)
 }
 
 /// Base and hard state, with the latter's copy in sectors of its own.
@@ -162,7 +191,8 @@ pub(super) struct Groups {
     /// Groups that were removed, with the generation of the last replica. Invariant: none of them is in `groups`.
     removed: BTreeMap<GroupId, u32>,
     entry_bytes: u64,
-    fixed_bytes: u64,
+    /// The sum of [`Group::bytes`].
+    restated_bytes: u64,
     /// What of `entry_bytes` is of groups that were asked to move their bases.
     asked_bytes: u64,
     over_cap: bool,
@@ -179,7 +209,7 @@ pub(super) struct WriteEffects<'a> {
     pub(super) base_voids_entries: bool,
     /// Term or vote changed: the hard state is written twice.
     pub(super) promise_changed: bool,
-    /// The entries that came with the write.
+    /// The entries that the write appended.
     pub(super) entries: vec_deque::Iter<'a, Entry>,
     /// The state file that nobody needs from here on.
     pub(super) superseded: Option<u64>,
@@ -188,9 +218,9 @@ pub(super) struct WriteEffects<'a> {
 impl Groups {
     pub(super) fn new(groups: BTreeMap<GroupId, Group>, removed: BTreeMap<GroupId, u32>) -> Groups {
         let entry_bytes = groups.values().map(|group| group.entry_bytes).sum();
-        let fixed_bytes = groups.values().map(|group| group.fixed_bytes).sum();
+        let restated_bytes = groups.values().map(Group::bytes).sum();
         let due = groups.keys().copied().collect();
-        Groups { groups, removed, entry_bytes, fixed_bytes, asked_bytes: 0, over_cap: false, due }
+        Groups { groups, removed, entry_bytes, restated_bytes, asked_bytes: 0, over_cap: false, due }
     }
 
     pub(super) fn get(&self, group: GroupId) -> Option<&Group> {
@@ -216,7 +246,7 @@ impl Groups {
 
     /// Bytes that a restatement of everything takes.
     pub(super) fn restated_bytes(&self) -> u64 {
-        self.entry_bytes + self.fixed_bytes + TOMBSTONE_LEN * self.removed.len() as u64
+        self.restated_bytes + TOMBSTONE_LEN * self.removed.len() as u64
     }
 
     /// Applies a write, whose entries stay here; `base` is its base as it is to be stored.
@@ -248,12 +278,12 @@ impl Groups {
             btree_map::Entry::Vacant(place) => {
                 let base = base.ok_or("the first write has no base snapshot")?;
                 outcome.base_voids_entries = true;
-                self.fixed_bytes += fixed_bytes(&base);
+                self.restated_bytes += fixed_bytes(&base);
                 (place.insert(Group::new(generation, base, HardState::default(), VecDeque::new())), None)
             }
         };
         outcome.generation = group.generation;
-        let (entry_bytes, fixed_bytes, asked_bytes) = (group.entry_bytes, group.fixed_bytes, group.asked_bytes());
+        let (entry_bytes, restated_bytes, asked_bytes) = (group.entry_bytes, group.bytes(), group.asked_bytes());
         if let Some(base) = base {
             let (from, to) = (group.base.base.index, base.base.index);
             if to < from {
@@ -268,9 +298,14 @@ impl Groups {
             outcome.promise_changed = (before.term, before.vote) != (after.term, after.vote);
             group.hard_state = hard_state;
         }
-        let appended = group.append(write.entries)?;
+        let appended = if write.inlines {
+            group.inline(write.entries)?;
+            group.entries.len()
+        } else {
+            group.append(write.entries)?
+        };
         self.entry_bytes = self.entry_bytes - entry_bytes + group.entry_bytes;
-        self.fixed_bytes = self.fixed_bytes - fixed_bytes + group.fixed_bytes;
+        self.restated_bytes = self.restated_bytes - restated_bytes + group.bytes();
         self.asked_bytes = self.asked_bytes - asked_bytes + group.asked_bytes();
         outcome.entries = group.entries.range(appended..);
         if group.is_due(options.base_move_bytes) {
@@ -284,7 +319,7 @@ impl Groups {
         self.removed.insert(id, generation);
         let gone = self.groups.remove(&id)?;
         self.entry_bytes -= gone.entry_bytes;
-        self.fixed_bytes -= gone.fixed_bytes;
+        self.restated_bytes -= gone.bytes();
         self.asked_bytes -= gone.asked_bytes();
         gone.base.file.map(|file| file.id)
     }

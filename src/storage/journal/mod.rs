@@ -11,6 +11,7 @@
 //!                          │  groups: what each group holds now
 //!                          │  restating: the checkpoint that a new file carries
 //!                          │  states: bases too large to store inline
+//!                          │  in_place, reference: large entries, whose bulk goes straight to the segment
 //!                          └─ upkeep: rolls, preparing, recycling ─> files: identity, marks
 //!  open: files ─> scan (intact data, proofs of sync) ─> replay (the groups' contents) ─> core, in a new file
 //! ```
@@ -34,9 +35,11 @@ mod frames;
 #[cfg(test)]
 mod golden;
 mod groups;
+mod in_place;
 pub mod inspect;
 mod open;
 mod queue;
+mod reference;
 mod replay;
 mod restating;
 pub(crate) mod scan;
@@ -51,6 +54,8 @@ pub use self::core::{IdleProgress, Journal};
 pub use error::{Corruption, JournalError};
 pub use files::{FileEntry, IdentityFile, JournalIdentity};
 pub use groups::{Pressure, StateFile};
+pub use in_place::InPlace;
+pub(crate) use in_place::Place;
 pub use states::StateWriter;
 pub use task::{spawn, JournalEnds, JournalHandle, JournalReport};
 
@@ -108,6 +113,10 @@ pub struct GroupWrite {
     /// Contiguous entries, all above the base. If the first is at or below the last known index, they replace that
     /// suffix.
     pub entries: Vec<Entry>,
+    /// Where the bulk of large entries may be written instead.
+    pub in_place: Option<InPlace>,
+    /// The entries are in the log already, perhaps as references, which they replace. They may have gaps, and truncate nothing.
+    pub inlines: bool,
     /// Advances the base, and drops the entries at or below it. All entries are dropped if a snapshot was installed,
     /// that is, if the base is beyond the last entry or conflicts with the term at its index. A group's first write
     /// must carry a base.
@@ -193,6 +202,8 @@ pub struct Recovered {
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// The others, each with the generation of the last replica.
     pub removed: BTreeMap<GroupId, u32>,
+    /// The groups that have lost an entry that was written in place. They must not run: `groups` has only the earlier entries.
+    pub damaged: BTreeMap<GroupId, Corruption>,
     /// The group commit that was cut off the end, if there are traces of one.
     pub cut: Option<Cut>,
     pub bytes_read: u64,

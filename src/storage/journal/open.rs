@@ -7,6 +7,8 @@
 //! The last complete group commit may exist only in the page cache, if its sync failed or never ran. Unless something
 //! proves that it was synced, its live frames are written again into the new file, under their old number. Everything
 //! after its predecessor in the old file is then invalid.
+//!
+//! Entries that were written in place are copied into the new file, since their segments are truncated next.
 
 use super::core::{Journal, OpenFile};
 use super::error::{Corruption, JournalError};
@@ -20,8 +22,9 @@ use super::format::{
 use super::replay::{Nonsense, Replay, Replayed};
 use super::restating::{Checkpoint, Progress};
 use super::scan::{live_frames, scan_file, FileScan, GroupCommit};
+use super::split::encoded_len_max;
 use super::states::{read_state, state_id_of, StateFiles};
-use super::{Cut, IdleProgress, JournalOptions, Recovered, RecoveredGroup};
+use super::{in_place, Cut, IdleProgress, JournalOptions, Recovered, RecoveredGroup};
 use crate::disk::{Disk, Lane, OpenMode};
 use balsa_common::ids::GroupId;
 use bytes::{Bytes, BytesMut};
@@ -151,12 +154,16 @@ impl Journal {
     ) -> Result<(Journal, Recovered), JournalError> {
         let (reopened, copies_agree, cut) = read(&*disk, &dir, OpenMode::Existing).await?;
         let mut recovered = collect(&*disk, &dir, &reopened.replayed, Err).await?;
+        let inlined = in_place::resolve(&*disk, &dir, &mut recovered).await?;
         recovered.cut = cut;
         recovered.bytes_read = reopened.identity.files.iter().map(|entry| entry.bytes).sum();
         if copies_agree {
             remove_unnamed(&*disk, &dir, &reopened.identity).await?;
         }
-        let mut journal = reopened.go_on(disk, dir, options).await?;
+        let mut journal = reopened.go_on(disk, dir, options, inlined.iter().map(encoded_len_max).sum()).await?;
+        if !inlined.is_empty() {
+            journal.write_live(inlined).await?;
+        }
         while journal.older.len() > options.files_max {
             if journal.idle().await? == IdleProgress::Done {
                 break;
@@ -166,7 +173,7 @@ impl Journal {
     }
 
     /// What a journal would be opened with, read without changing anything. Of a group whose state is damaged, the
-    /// state is empty, and the damage is added to `damage`.
+    /// state is empty, and the damage is added to `damage`. So is that of [`Recovered::damaged`].
     ///
     /// # Errors
     /// As [`Journal::open`].
@@ -179,7 +186,10 @@ impl Journal {
             damage.push(error);
             Ok(())
         };
-        Ok(Recovered { cut, ..collect(disk, dir, &reopened.replayed, note).await? })
+        let mut recovered = collect(disk, dir, &reopened.replayed, note).await?;
+        in_place::resolve(disk, dir, &mut recovered).await?;
+        damage.extend(recovered.damaged.values().cloned().map(JournalError::Corrupt));
+        Ok(Recovered { cut, ..recovered })
     }
 }
 
@@ -469,8 +479,14 @@ struct Reopened {
 }
 
 impl Reopened {
-    /// Writes the new file and names it.
-    async fn go_on(self, disk: Arc<dyn Disk>, dir: PathBuf, options: JournalOptions) -> Result<Journal, JournalError> {
+    /// Writes the new file, with room for a write of `extra_bytes`, and names it.
+    async fn go_on(
+        self,
+        disk: Arc<dyn Disk>,
+        dir: PathBuf,
+        options: JournalOptions,
+        extra_bytes: u64,
+    ) -> Result<Journal, JournalError> {
         let Reopened { mut identity, marks, files, continuation, replayed } = self;
         let paths = disk.list(&dir).await.map_err(JournalError::io("list", dir.clone()))?;
         let slot = paths.iter().filter_map(|path| slot_of(path)).max().unwrap_or(0) + 1;
@@ -479,7 +495,7 @@ impl Reopened {
         let epoch = files.iter().map(|read| read.file.entry.epoch).max().unwrap_or(0) + 1;
 
         let (group_commit, span) = first_group_commit(identity.owner, epoch, &continuation);
-        let bytes = sector_up(options.first_file_bytes.max(GROUP_COMMITS_START + span + 4 * SECTOR));
+        let bytes = sector_up(options.first_file_bytes.max(GROUP_COMMITS_START + span + extra_bytes + 4 * SECTOR));
         let filled = match fill_file(disk.clone(), dir.clone(), slot, bytes, bytes).await {
             Ok(filled) => filled,
             Err(error) => {

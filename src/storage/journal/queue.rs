@@ -4,6 +4,9 @@
 //! groups with little to write get a group commit of their own before each. A portion is as large as the disk writes in the
 //! time of a few syncs, so the extra syncs cost the bulk load little.
 //!
+//! A write with entries [in place](super::in_place) is *held* until those are synced, and so are the later writes of its Raft
+//! group. Other Raft groups go ahead meanwhile.
+//!
 //! Invariant: the writes of one Raft group keep their order.
 
 use super::split::split_write;
@@ -23,6 +26,11 @@ const SYNCS_PER_PORTION: u32 = 4;
 const PORTION_TIME_MIN: Duration = Duration::from_millis(4);
 /// After this many slow syncs in a row, they count as the usual ones.
 const SYNC_TIME_INERTIA: u32 = 64;
+/// A segment's sync must save the journal as much as the largest portion per this time. Where syncs are slow, fewer of them are
+/// worth more than writing once.
+const SYNC_TIME_PER_PORTION: Duration = Duration::from_millis(160);
+/// The largest portion, divided by the bytes after which a segment is synced if more wait.
+const IN_PLACE_RANGE: u64 = 4;
 
 struct Waiting {
     handle: usize,
@@ -48,6 +56,10 @@ pub(super) struct Round {
 
 pub(super) struct Queue {
     waiting: VecDeque<Waiting>,
+    /// Invariant: no queue is empty. The first writes are only placeholders while they are being written in place.
+    held: BTreeMap<GroupId, VecDeque<Waiting>>,
+    /// The Raft groups in `held` that are not being written, the longest waiting first.
+    turns: VecDeque<GroupId>,
     /// For each handle, the numbers that were submitted and not reported, ascending.
     unreported: Vec<VecDeque<u64>>,
     portion_bytes: u64,
@@ -62,6 +74,8 @@ impl Queue {
     pub fn new(handles: usize, portion_bytes_max: u64) -> Queue {
         Queue {
             waiting: VecDeque::new(),
+            held: BTreeMap::new(),
+            turns: VecDeque::new(),
             unreported: vec![VecDeque::new(); handles],
             portion_bytes: portion_bytes_max,
             portion_bytes_max,
@@ -72,7 +86,54 @@ impl Queue {
 
     pub fn push(&mut self, handle: usize, number: u64, writes: Vec<GroupWrite>) {
         self.unreported[handle].push_back(number);
-        self.waiting.extend(writes.into_iter().map(|write| Waiting::new(handle, number, write)));
+        writes.into_iter().for_each(|write| self.enqueue(Waiting::new(handle, number, write)));
+    }
+
+    fn enqueue(&mut self, next: Waiting) {
+        let group = next.write.group;
+        if let Some(held) = self.held.get_mut(&group) {
+            held.push_back(next);
+        } else if next.write.in_place.is_some() {
+            self.held.insert(group, [next].into());
+            self.turns.push_back(group);
+        } else {
+            self.waiting.push_back(next);
+        }
+    }
+
+    /// The next writes of one Raft group that are to be written in place. They go to [`Queue::release`] afterwards.
+    pub fn take_held(&mut self) -> Option<Vec<GroupWrite>> {
+        while let Some(group) = self.turns.pop_front() {
+            let (mut writes, mut bytes) = (Vec::new(), 0);
+            for next in self.held.get_mut(&group).expect("a Raft group has a turn only while it has held writes") {
+                if bytes >= self.portion_bytes_max / IN_PLACE_RANGE && !writes.is_empty() {
+                    break;
+                }
+                bytes += next.write.bytes_in_place();
+                writes.push(std::mem::take(&mut next.write));
+            }
+            let portions = self.sync_time.unwrap_or_default().div_duration_f64(SYNC_TIME_PER_PORTION);
+            if bytes as f64 >= portions * self.portion_bytes_max as f64 {
+                return Some(writes);
+            }
+            writes.iter_mut().for_each(|write| write.in_place = None);
+            self.release(writes);
+        }
+        None
+    }
+
+    /// Takes back the writes of [`Queue::take_held`], which may now join a group commit.
+    pub fn release(&mut self, writes: Vec<GroupWrite>) {
+        let mut held = self.held.remove(&writes[0].group).expect("the writes were held");
+        for (placeholder, write) in held.drain(..writes.len()).zip(writes) {
+            self.waiting.push_back(Waiting::new(placeholder.handle, placeholder.number, write));
+        }
+        held.into_iter().for_each(|next| self.enqueue(next));
+    }
+
+    /// Whether only held writes remain.
+    pub fn is_blocked(&self) -> bool {
+        self.waiting.is_empty() && !self.held.is_empty()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -132,11 +193,14 @@ impl Queue {
     fn reports_after(&mut self, taken: &[Waiting]) -> Vec<(usize, JournalReport)> {
         let mut reports = Vec::new();
         let mut first_waiting = BTreeMap::new();
-        for it in &self.waiting {
-            first_waiting.entry(it.write.group).or_insert(it.number);
+        let mut first_incomplete = vec![u64::MAX; self.unreported.len()];
+        let held = self.held.iter().map(|(group, held)| (*group, &held[0]));
+        for (group, it) in self.waiting.iter().map(|it| (it.write.group, it)).chain(held) {
+            first_waiting.entry(group).or_insert(it.number);
+            first_incomplete[it.handle] = first_incomplete[it.handle].min(it.number);
         }
         for (handle, unreported) in self.unreported.iter_mut().enumerate() {
-            let incomplete = self.waiting.iter().find(|it| it.handle == handle).map_or(u64::MAX, |it| it.number);
+            let incomplete = first_incomplete[handle];
             let complete = unreported.partition_point(|number| *number < incomplete);
             reports.extend(
                 unreported.drain(..complete).next_back().map(|through| (handle, JournalReport::Synced { through })),

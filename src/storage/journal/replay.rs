@@ -90,14 +90,14 @@ impl Replay {
         }
         let known = self.groups.get_mut(&group);
         match header.kind {
-            FrameKind::Entry | FrameKind::RestatedEntry => {
-                let live = header.kind == FrameKind::Entry;
+            FrameKind::Entry | FrameKind::InlinedEntry | FrameKind::RestatedEntry => {
+                let live = header.kind != FrameKind::RestatedEntry;
                 let Some(known) = known.filter(|_| live || first_file) else { return Ok(()) };
                 let entry = entry_of(header, &frame.payload).ok_or("the frame's entry cannot be decoded")?;
                 if entry.index <= known.base.base.index.0 {
                     return Err("the entry is at or below its group's base snapshot");
                 }
-                if live {
+                if header.kind == FrameKind::Entry {
                     known.entries.split_off(&entry.index);
                 }
                 known.entries.insert(entry.index, entry);

@@ -221,6 +221,7 @@ fn find_torn(salt: Salt, epoch: u64, bytes: &Bytes, end: u64, sequence: Option<u
 /// The frames of a group commit that say something new; those that restate are left out.
 pub(super) fn live_frames(group_commit: &GroupCommit) -> impl Iterator<Item = &JournalFrame> {
     group_commit.frames.iter().filter(|frame| {
-        matches!(frame.header.kind, FrameKind::Base | FrameKind::Entry | FrameKind::HardState | FrameKind::Removed)
+        use FrameKind::{Base, Entry, HardState, InlinedEntry, Removed};
+        matches!(frame.header.kind, Base | Entry | InlinedEntry | HardState | Removed)
     })
 }

@@ -49,10 +49,10 @@ pub(super) fn split_write(mut write: GroupWrite, bytes_max: u64) -> Vec<GroupWri
         let count = fits.count().clamp(1, write.entries.len() - 1);
         let rest = write.entries.split_off(count);
         let before = LogIndex(write.entries[0].index - 1);
-        let GroupWrite { group, generation, hard_state, .. } = write;
+        let GroupWrite { group, generation, hard_state, inlines, .. } = write;
         let clamped = hard_state.map(|full| HardState { commit: full.commit.min(before.0), ..full });
         pieces.push(GroupWrite { hard_state: clamped, removed: false, ..write });
-        write = GroupWrite { group, generation, hard_state, entries: rest, ..GroupWrite::default() };
+        write = GroupWrite { group, generation, hard_state, inlines, entries: rest, ..GroupWrite::default() };
     }
     pieces.push(write);
     pieces

@@ -1,7 +1,8 @@
 //! The task that owns the journal and forms group commits.
 //!
 //! While one group commit is being written, new submissions queue up. The [`Queue`] chooses those of the next one, which
-//! has one write and one sync. A single submission is written immediately.
+//! has one write and one sync. A single submission is written immediately. Large entries are first written
+//! [in place](super::in_place), beside the group commits.
 //!
 //! After a short idle period the task writes the sync marker and prepares files. It then sleeps until the next
 //! submission or, if the journal is large, until it may ask idle groups for new bases.
@@ -16,10 +17,16 @@
 use super::core::{IdleProgress, Journal};
 use super::error::JournalError;
 use super::queue::{Queue, Round};
-use super::GroupWrite;
+use super::{in_place, GroupWrite};
+use crate::disk::{BoxFuture, Disk};
 use balsa_common::ids::GroupId;
+use balsa_common::limits::IN_PLACE_WRITES_MAX;
 use balsa_common::metrics::Metrics;
+use futures::stream::{FuturesUnordered, StreamExt};
+use futures::FutureExt;
 use slog::{debug, Logger};
+use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -120,7 +127,13 @@ pub(super) fn spawn_with(
     let (reports, reported): (Vec<_>, Vec<_>) = (0..handles).map(|_| mpsc::unbounded_channel()).unzip();
     let (reports, looked) = (Reports(reports), Instant::now());
     let waiting = Queue::new(handles, at_once_bytes);
-    let writer = Writer { journal, queue, waiting, quiet_after, metrics, reports, looked };
+    let segments = SegmentWrites {
+        disk: journal.disk.clone(),
+        journal_dir: journal.dir.as_path().into(),
+        metrics: metrics.clone(),
+        running: FuturesUnordered::new(),
+    };
+    let writer = Writer { journal, segments, queue, waiting, quiet_after, metrics, reports, looked };
     tokio::spawn(async move {
         let reports = writer.reports.clone();
         if let Err(failure) = writer.run().await {
@@ -143,8 +156,37 @@ impl Reports {
     }
 }
 
+/// The writes in place that are in progress, one for a Raft group at most.
+struct SegmentWrites {
+    disk: Arc<dyn Disk>,
+    journal_dir: Arc<Path>,
+    metrics: Arc<Metrics>,
+    running: FuturesUnordered<BoxFuture<Result<Vec<GroupWrite>, JournalError>>>,
+}
+
+impl SegmentWrites {
+    /// Takes over held writes. They proceed while [`SegmentWrites::finish_one`] is awaited.
+    fn begin(&mut self, waiting: &mut Queue) {
+        while self.running.len() < IN_PLACE_WRITES_MAX {
+            let Some(mut writes) = waiting.take_held() else { return };
+            let (disk, dir) = (self.disk.clone(), self.journal_dir.clone());
+            self.metrics.journal_bytes.add(writes.iter().map(GroupWrite::bytes_in_place).sum());
+            self.running.push(async move { in_place::write(&*disk, &dir, &mut writes).await.map(|()| writes) }.boxed());
+        }
+    }
+
+    /// Never returns if none is running. Cancel-safe.
+    async fn finish_one(&mut self, waiting: &mut Queue) -> Result<(), JournalError> {
+        let Some(writes) = self.running.next().await else { return std::future::pending().await };
+        waiting.release(writes?);
+        self.begin(waiting);
+        Ok(())
+    }
+}
+
 struct Writer {
     journal: Journal,
+    segments: SegmentWrites,
     queue: mpsc::UnboundedReceiver<Order>,
     waiting: Queue,
     quiet_after: Duration,
@@ -176,26 +218,52 @@ impl Writer {
 
     /// Writes until nothing waits. Returns who asked meanwhile for the journal to be closed.
     async fn write(&mut self, first: Submission) -> Result<Option<oneshot::Sender<()>>, JournalError> {
-        self.waiting.push(first.by, first.number, first.writes);
-        let mut closing = None;
+        let mut closing = self.accept(Order::Write(first));
         while !self.waiting.is_empty() {
             while closing.is_none() {
-                match self.queue.try_recv() {
-                    Ok(Order::Write(next)) => self.waiting.push(next.by, next.number, next.writes),
-                    Ok(Order::Close(closed)) => closing = Some(closed),
-                    Err(_) => break,
-                }
+                let Ok(order) = self.queue.try_recv() else { break };
+                closing = self.accept(order);
             }
-            self.write_round().await?;
+            self.segments.begin(&mut self.waiting);
+            if !self.waiting.is_blocked() {
+                self.write_round().await?;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                done = self.segments.finish_one(&mut self.waiting) => done?,
+                Some(order) = self.queue.recv(), if closing.is_none() => closing = self.accept(order),
+            }
         }
         Ok(closing)
+    }
+
+    /// Queues a submission, or returns who asks for the journal to be closed.
+    fn accept(&mut self, order: Order) -> Option<oneshot::Sender<()>> {
+        match order {
+            Order::Write(next) => self.waiting.push(next.by, next.number, next.writes),
+            Order::Close(closed) => return Some(closed),
+        }
+        None
+    }
+
+    /// Writes a group commit, while the writes in place continue.
+    async fn commit(&mut self, writes: Vec<GroupWrite>) -> Result<(), JournalError> {
+        let mut commit = pin!(self.journal.write_group_commit(writes));
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut commit => return done,
+                done = self.segments.finish_one(&mut self.waiting) => done?,
+            }
+        }
     }
 
     async fn write_round(&mut self) -> Result<(), JournalError> {
         let Round { writes, bytes, reports } = self.waiting.take();
         if !writes.is_empty() {
             let began = Instant::now();
-            self.journal.write_group_commit(writes).await?;
+            self.commit(writes).await?;
             self.waiting.measured(bytes, began.elapsed());
             self.metrics.journal_syncs.add(began.elapsed(), 1);
             self.metrics.journal_bytes.add(bytes);

@@ -3,6 +3,7 @@
 mod damage;
 mod forged;
 mod holding;
+mod in_place;
 mod opening;
 mod quiet;
 mod upkeep;

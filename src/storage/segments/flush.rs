@@ -4,7 +4,8 @@
 //! lack of space can simply be repeated: it writes the same bytes to the same positions. A failed sync is never
 //! repeated.
 //!
-//! A seal (exact length, sync, index file) is always synced; other writes only on request.
+//! A seal (exact length, sync, index file) is always synced; other writes only on request. Pages that are already
+//! [in place](super::in_place) are skipped.
 
 use super::dir::LogDir;
 use super::index;
@@ -13,6 +14,8 @@ use super::{Segment, Segments, SegmentsError};
 use crate::disk::{Disk, DiskFile, Lane, OpenMode};
 use balsa_common::ids::LogIndex;
 use bytes::Bytes;
+use futures::future::join_all;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,6 +29,11 @@ const ALLOCATE_BYTES: std::ops::RangeInclusive<u64> = (64 << 10)..=(1 << 20);
 const INDEX_EVERY_STRIDES: std::ops::RangeInclusive<u64> = 16..=64;
 const INDEX_EVERY_PART: u64 = 64;
 
+/// The length to which a file is preallocated when its frames reach `end`.
+pub(super) fn allocation_for(end: u64) -> u64 {
+    end + end.clamp(*ALLOCATE_BYTES.start(), *ALLOCATE_BYTES.end())
+}
+
 /// What is to be written to one file.
 struct Part {
     first_index: LogIndex,
@@ -35,6 +43,8 @@ struct Part {
     create: bool,
     position: u64,
     bytes: Vec<Bytes>,
+    /// The positions among them that are synced already, ascending.
+    in_place: Vec<Range<u64>>,
     /// Position behind the last of `bytes`.
     end: u64,
     allocated: u64,
@@ -106,7 +116,8 @@ impl Segments {
             while let Some(frame) = frames.next_if(|frame| frame.view.index <= last) {
                 bytes.push(frame.view.bytes.clone());
             }
-            parts.push(segment.part(bytes));
+            let in_place = self.synced_in_place(self.written_through.max(segment.summary.base_index), last);
+            parts.push(Part { in_place, ..segment.part(bytes) });
         }
         parts
     }
@@ -174,6 +185,7 @@ impl Segment {
             create: self.header.is_some(),
             position: self.written,
             bytes,
+            in_place: Vec::new(),
             end: self.summary.end,
             allocated: self.allocated,
             seal,
@@ -235,14 +247,13 @@ impl Part {
         let closes = disk.is_short_of_descriptors();
         let file = self.open(disk).await?;
         if self.seal.is_none() && self.end > self.allocated {
-            let ahead = self.end.clamp(*ALLOCATE_BYTES.start(), *ALLOCATE_BYTES.end());
-            let len = self.end + ahead - self.allocated;
+            let len = allocation_for(self.end) - self.allocated;
             file.allocate(self.allocated, len).await.map_err(|error| SegmentsError::write(&path, error))?;
             self.allocated += len;
         }
-        let bytes = std::mem::take(&mut self.bytes);
-        if !bytes.is_empty() {
-            file.write_at(self.position, bytes).await.map_err(|error| SegmentsError::write(&path, error))?;
+        let runs = runs_around(self.position, std::mem::take(&mut self.bytes), &self.in_place);
+        for written in join_all(runs.into_iter().map(|(position, bytes)| file.write_at(position, bytes))).await {
+            written.map_err(|error| SegmentsError::write(&path, error))?;
         }
         if let Some(index) = self.seal.clone() {
             file.set_len(self.end).await.map_err(|error| SegmentsError::write(&path, error))?;
@@ -276,6 +287,27 @@ impl Part {
         self.handle = Some(file.clone());
         Ok(file)
     }
+}
+
+/// Divides the bytes that begin at `position` into the contiguous runs outside of `skipped`, each with its position. Every skipped
+/// range lies within one element of `bytes`.
+fn runs_around(mut position: u64, bytes: Vec<Bytes>, skipped: &[Range<u64>]) -> Vec<(u64, Vec<Bytes>)> {
+    let mut skipped = skipped.iter().peekable();
+    let mut runs = Vec::new();
+    let mut run = (position, Vec::new());
+    for mut rest in bytes {
+        let end = position + rest.len() as u64;
+        while let Some(range) = skipped.next_if(|range| range.end <= end) {
+            run.1.push(rest.slice(..(range.start - position) as usize));
+            rest = rest.slice((range.end - position) as usize..);
+            position = range.end;
+            runs.push(std::mem::replace(&mut run, (position, Vec::new())));
+        }
+        run.1.extend((!rest.is_empty()).then_some(rest));
+        position = end;
+    }
+    runs.extend((!run.1.is_empty()).then_some(run));
+    runs
 }
 
 /// Overwrites the index that is there; if that is torn, its checksums tell. Returns false if there is no room: it is

@@ -34,6 +34,11 @@ const NO_BATCH: u32 = u32::MAX;
 /// Largest frame there is, in bytes.
 pub(super) const FRAME_BYTES_MAX: usize = FIXED_LEN + ENTRY_COMMANDS_MAX * ITEM_LEN + ENTRY_BYTES_MAX;
 
+/// Where the data begins in a frame with so many commands.
+pub(super) const fn data_at(commands: usize) -> usize {
+    FIXED_LEN + commands * ITEM_LEN
+}
+
 pub(super) enum Parsed {
     Frame(FrameView),
     /// The bytes may be the start of a good frame of this many bytes.
@@ -66,7 +71,7 @@ pub(super) fn encode(frame: &Frame, room: &mut Room, kept: usize) -> FrameView {
     let (count, data_len) = (frame.items.len(), frame.data.len());
     assert!(count <= ENTRY_COMMANDS_MAX, "entry {} has {count} commands", frame.index);
     assert!(data_len <= ENTRY_BYTES_MAX, "entry {} is {data_len} bytes", frame.index);
-    let items_end = FIXED_LEN + count * ITEM_LEN;
+    let items_end = data_at(count);
     let bytes = room.keep(items_end + data_len, kept, |bytes| {
         put(frame, bytes);
         stamp_and_sum(frame, bytes, items_end);
@@ -139,7 +144,7 @@ pub(super) fn parse(bytes: &Bytes) -> Parsed {
     if count > ENTRY_COMMANDS_MAX || data_len > ENTRY_BYTES_MAX {
         return Parsed::Broken("the frame's lengths are out of range");
     }
-    let items_end = FIXED_LEN + count * ITEM_LEN;
+    let items_end = data_at(count);
     if bytes.len() < items_end {
         return Parsed::NeedsBytes(items_end);
     }
@@ -267,6 +272,11 @@ impl FrameView {
             });
         }
         out.is_empty() || *bytes < bytes_max
+    }
+
+    /// The ranges of the data that may differ from the proposed entry: the headers of the appended batches.
+    pub fn stamps(&self) -> impl Iterator<Item = std::ops::Range<usize>> + '_ {
+        self.appended().filter_map(|(_, _, at)| at).map(|at| at as usize..at as usize + batch::HEADER_LEN)
     }
 
     /// The entry as it was proposed. Its data is copied only if batches in it are stamped.

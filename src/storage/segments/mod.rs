@@ -1,8 +1,8 @@
 //! The committed log of each group on disk: every entry, and the results of its commands.
 //!
 //! A [`Segments`] belongs to its group's driver and never blocks. Frames are appended in memory. Every file operation
-//! is a job, which the driver runs and whose result it passes back. Two jobs never write the same group at a time. The
-//! driver decides when to flush, sync, roll or trim. Offsets come from the state machine, in the results.
+//! is a job, which the driver runs and whose result it passes back. Two jobs never write the same group at a time; the
+//! journal may write [in place](in_place) beside them. The driver decides when to flush, sync, roll or trim. Offsets come from the state machine, in the results.
 //!
 //! ```text
 //!   append ──> tail cache ──begin_flush──> FlushJob ──> 00000000000000000002.seg   header with base, frames
@@ -27,6 +27,7 @@ mod flush;
 mod frame;
 mod header;
 mod history;
+mod in_place;
 mod index;
 pub mod inspect;
 mod link;
@@ -51,6 +52,7 @@ pub use exchange::{ExchangeJob, Exchanged};
 pub use flush::{FlushDone, FlushJob};
 pub use header::{segment_path, SegmentHeader};
 pub use history::{History, HistoryTo};
+pub use in_place::FrameShape;
 pub use needed::{Erasure, Needed};
 pub use open::OpenReport;
 pub use read::{
@@ -69,7 +71,7 @@ pub use verify::{ToVerify, VerifyPart, Walk, WalkAt, WalkSum};
 use crate::disk::{Disk, DiskFile};
 use crate::journal::base::Base;
 use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
-use balsa_common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES};
+use balsa_common::limits::{IN_PLACE_BYTES_MIN, SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES};
 use balsa_common::results::CommandResult;
 use bytes::Bytes;
 use cache::{CachedFrame, TailCache};
@@ -167,6 +169,8 @@ pub struct SegmentsOptions {
     pub index_stride_bytes: u64,
     /// Bytes of written frames kept in memory. What is not written is kept in any case.
     pub tail_cache_bytes: usize,
+    /// The fewest bytes of a batch that is written in place.
+    pub in_place_bytes_min: usize,
 }
 
 impl SegmentsOptions {
@@ -178,6 +182,7 @@ impl SegmentsOptions {
             segment_bytes: SEGMENT_BYTES,
             index_stride_bytes: SEGMENT_INDEX_STRIDE_BYTES,
             tail_cache_bytes: TAIL_CACHE_BYTES,
+            in_place_bytes_min: IN_PLACE_BYTES_MIN,
         }
     }
 }
@@ -217,6 +222,7 @@ pub struct Segments {
     /// Invariant: never empty, consecutive, the last one is active.
     segments: VecDeque<Segment>,
     cache: TailCache,
+    places: in_place::Places,
     shelf: Arc<IndexShelf>,
     /// The log start that was agreed upon; the oldest segment may still hold older offsets.
     agreed_start: Needed,
@@ -262,12 +268,13 @@ impl Segments {
     /// If its index is not the next one, or its term or time goes back.
     pub fn append(&mut self, frame: Frame) {
         let stride = self.options.index_stride_bytes;
+        let view = self.cache.encode(&frame);
+        self.check_place(&view);
         let active = self.segments.back_mut().expect("there is an active segment");
         let summary = &mut active.summary;
         assert_eq!(frame.index, summary.last_index.next(), "frames are appended without gaps");
         assert!(frame.term >= summary.last_term(), "terms never go back: {:?}", frame.term);
         assert!(frame.timestamp >= summary.timestamp, "log time never goes back: {:?}", frame.timestamp);
-        let view = self.cache.encode(&frame);
         let (tail_before, timestamp_before) = (summary.tail, summary.timestamp);
         let index = active.index.as_mut().expect("the active segment's index is in memory");
         scan::add_frame(summary, index, stride, &view);
@@ -303,9 +310,10 @@ impl Segments {
     /// Seals the active segment behind `base` and starts the next with it. Entries that were appended since go there.
     ///
     /// # Panics
-    /// If `base` is none of an appended entry, entries behind it were written, or the segment would be empty.
+    /// If `base` is none of an appended entry, entries behind it were written or have places, or the segment would be empty.
     pub fn roll(&mut self, base: Base) {
         assert!(self.written_through <= base.index, "what is written stays in its segment");
+        assert!(self.last_placed() <= Some(base.index), "what has a place stays in its segment");
         if !base.has_state() && self.snapshot_index.is_none() {
             self.snapshot_index = Some(self.active_base()); // the last header with a state
         }
@@ -337,6 +345,7 @@ impl Segments {
     /// The journal has recorded a base at this index, so data entirely below it may now be deleted.
     pub fn base_moved(&mut self, index: LogIndex) {
         self.recorded_base = self.recorded_base.max(index);
+        while self.places.pop_front_if(|placed| placed.index() <= index).is_some() {}
     }
 
     /// The term of an entry that is kept, or of the base before the oldest.

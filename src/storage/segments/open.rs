@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 /// A base at or below this index is a group's initial base. Nothing was committed before it, so nothing can be missing,
 /// and the journal has everything committed since.
-const FOUNDING_INDEX_MAX: LogIndex = LogIndex(1);
+pub(super) const FOUNDING_INDEX_MAX: LogIndex = LogIndex(1);
 
 /// What opening did to a directory, for the caller's log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -158,6 +158,7 @@ impl Segments {
             options,
             segments,
             cache: TailCache::default(),
+            places: Default::default(),
             shelf: Arc::new(IndexShelf::default()),
             agreed_start,
             snapshot_index: None,

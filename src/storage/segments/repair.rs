@@ -96,12 +96,14 @@ pub enum RepairError {
 
 impl Segments {
     /// The job that looks into the sealed segment that begins with `first`. `None` if there is none, or it or the next
-    /// one is not on disk yet.
+    /// one is not on disk yet, or the journal still refers to it.
     #[must_use]
     pub fn repair(&self, first: LogIndex) -> Option<RepairJob> {
         let at = self.segments.binary_search_by_key(&first, |segment| segment.summary.first_index()).ok()?;
         let (segment, next) = (&self.segments[at], self.segments.get(at + 1)?);
-        (segment.seal_written && next.header.is_none()).then(|| RepairJob {
+        let entries = segment.summary.first_index()..=segment.summary.last_index;
+        let has_places = self.places.iter().any(|placed| entries.contains(&placed.index()));
+        (segment.seal_written && next.header.is_none() && !has_places).then(|| RepairJob {
             disk: self.disk.clone(),
             path: segment.path.clone(),
             group: self.options.group,

@@ -88,6 +88,7 @@ impl Segments {
         self.segments.clear();
         self.segments.push_back(Segment::written(path.clone(), summary, index));
         self.cache.clear();
+        self.places.clear();
         self.shelf.clear();
         self.agreed_start = base.tail.into();
         self.written_through = base.index;

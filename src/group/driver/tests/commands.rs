@@ -81,7 +81,9 @@ async fn what_a_leader_decided_counts_in_its_term_alone() {
     assert_eq!(driver.membership(present).await.unwrap().unwrap().conf.learners, [learner.0]);
     assert!(follower.driver.membership(present).await.unwrap().is_none());
     driver.transfer(GROUP, Some(view.term), follower.id).await.unwrap();
-    until("the follower leads", async || follower.is_leader(GROUP)).await;
+    // A transfer lapses after an election timeout, or if the follower has yet to apply the change.
+    let leads = async || driver.transfer(GROUP, None, follower.id).await.is_err() && follower.is_leader(GROUP);
+    until("the follower leads", leads).await;
 }
 
 #[tokio::test]

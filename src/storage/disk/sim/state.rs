@@ -14,9 +14,17 @@ use std::time::Duration;
 
 #[derive(Clone)]
 pub(super) enum Change {
-    Write { position: u64, bytes: Bytes },
-    Zero { position: u64, len: u64 },
+    Write {
+        position: u64,
+        bytes: Bytes,
+    },
+    Zero {
+        position: u64,
+        len: u64,
+    },
     SetLen(u64),
+    /// Extends the file to this length, unless it is longer.
+    Grow(u64),
 }
 
 #[derive(Clone, Default)]
@@ -28,6 +36,7 @@ pub(super) struct Inode {
     /// Changes that a failed sync should have made durable, and synced changes since then. The latter are certain, and
     /// end the doubt about what they cover.
     pub(super) in_doubt: Vec<(Change, Doubt)>,
+    pub(super) failed_syncs: u32,
 }
 
 /// Whether a change is durable.
@@ -300,8 +309,13 @@ impl State {
         Ok(())
     }
 
+    pub(super) fn failed_syncs(&self, number: u64) -> u32 {
+        self.inodes.get(&number).map_or(0, |inode| inode.failed_syncs)
+    }
+
     pub(super) fn doubt(&mut self, number: u64) {
         if let Some(inode) = self.inodes.get_mut(&number).map(Arc::make_mut) {
+            inode.failed_syncs += 1;
             let pending = std::mem::take(&mut inode.pending);
             inode.in_doubt.extend(pending.into_iter().map(|change| (change, Doubt::InDoubt)));
         }
@@ -349,7 +363,7 @@ impl Change {
         match self {
             Change::Write { position, bytes } => Change::Write { position, bytes: bytes.slice(..bytes.len() / 2) },
             Change::Zero { position, len } => Change::Zero { position, len: len / 2 },
-            Change::SetLen(len) => Change::SetLen(len),
+            length @ (Change::SetLen(_) | Change::Grow(_)) => length,
         }
     }
 
@@ -368,6 +382,7 @@ impl Change {
             Change::Write { position, bytes } => to.write(*position, bytes),
             Change::Zero { position, len } => to.zero(*position, *len),
             Change::SetLen(len) => to.set_len(*len),
+            Change::Grow(len) => to.set_len(to.len().max(*len)),
         }
     }
 
@@ -376,7 +391,7 @@ impl Change {
         let what = match self {
             Change::Write { position, bytes } => Unsynced::Write(path, *position, bytes.len() as u64),
             Change::Zero { position, len } => Unsynced::Write(path, *position, *len),
-            Change::SetLen(len) => Unsynced::Len(path, *len),
+            Change::SetLen(len) | Change::Grow(len) => Unsynced::Len(path, *len),
         };
         match (decide(what), self) {
             (Survival::Kept, _) => self.apply(to),
@@ -394,8 +409,8 @@ impl Change {
             (Survival::Sectors(mask), Change::Zero { position, len }) => {
                 keep_sectors(mask, *position, *len, &mut |from, len| to.zero(from, len));
             }
-            (Survival::Sectors(mask), Change::SetLen(_)) if mask & 1 == 1 => self.apply(to),
-            (Survival::Prefix(_) | Survival::Sectors(_), Change::SetLen(_)) => {}
+            (Survival::Sectors(mask), Change::SetLen(_) | Change::Grow(_)) if mask & 1 == 1 => self.apply(to),
+            (Survival::Prefix(_) | Survival::Sectors(_), Change::SetLen(_) | Change::Grow(_)) => {}
         }
     }
 }
