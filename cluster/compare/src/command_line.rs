@@ -23,7 +23,7 @@ Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, 
 lookup-64, kafka-100, kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024, rdkafka-keys, rdkafka,
 e2e-keys, e2e.
 With a client that costs little CPU time: cheap-keys-64, cheap-keys-1000, cheap-watch-1000, cheap-lookup-64,
-cheap-produce-keys, cheap-produce-small, cheap-produce-large.
+cheap-produce-keys, cheap-produce-small, cheap-produce-medium, cheap-produce-large, cheap-consume.
 Studies: archive, compaction-memory, compaction-latency, compaction-steady, distance-bulk, distance-partition, distance-put,
 distance-consumer, distance-transaction, distance-copy, groups, keys-small, keys-large, large-records, queues, schemas, threads,
 transactions. compaction, distance and keys select all studies that begin with that word.

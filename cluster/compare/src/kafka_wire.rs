@@ -1,12 +1,14 @@
-//! The parts of Kafka's encoding that the cheap producer and the instant broker share.
+//! The parts of Kafka's encoding that the cheap clients and the instant broker share.
 //!
-//! Both use one version of each request: the newest that librdkafka 2.0 sends. Neither has tagged fields.
+//! They use one version of each request, which has no tagged fields. For the producer, it is the newest that librdkafka 2.0 sends.
 
 use crate::failure::Failure;
 use bytes::BufMut;
 
 pub const PRODUCE: i16 = 0;
 pub const PRODUCE_VERSION: i16 = 7;
+pub const FETCH: i16 = 1;
+pub const FETCH_VERSION: i16 = 4;
 pub const METADATA: i16 = 3;
 pub const METADATA_VERSION: i16 = 4;
 /// The length of a string or an array that is null.
@@ -32,6 +34,10 @@ impl<'a> Reader<'a> {
 
     pub fn i32(&mut self) -> Result<i32, Failure> {
         Ok(i32::from_be_bytes(self.take(4)?.try_into().expect("four bytes")))
+    }
+
+    pub fn i64(&mut self) -> Result<i64, Failure> {
+        Ok(i64::from_be_bytes(self.take(8)?.try_into().expect("eight bytes")))
     }
 
     /// The length of an array or of a field of bytes; zero if that is null.

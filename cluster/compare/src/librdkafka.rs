@@ -3,6 +3,7 @@
 //! The caller creates the topic. Each measurement has new clients, which first pass one record through every partition,
 //! so that connecting is not measured. A record that the cluster rejects fails the measurement.
 
+use crate::cheap::consumer;
 use crate::cheap::producer::{self, Target};
 use crate::command_line::Options;
 use crate::failure::Failure;
@@ -65,7 +66,7 @@ impl Clients {
         Clients { partitions: options.partitions, properties: options.producer_property.clone() }
     }
 
-    /// Loads `TOPIC` and measures. A cheap load uses the cheap producer instead of librdkafka.
+    /// Loads `TOPIC` and measures. A cheap load uses a cheap client instead of librdkafka.
     ///
     /// # Errors
     /// `Failed` if a property is invalid, or a record is rejected or does not arrive.
@@ -79,7 +80,10 @@ impl Clients {
     ) -> Result<Measured, Failure> {
         if load.cheap {
             let target = Target { servers: servers.to_string(), topic: TOPIC, partitions: self.partitions as usize };
-            return producer::load(target, traffic.keyed, load, timing, probe).await;
+            return match traffic.is_read {
+                true => consumer::load(target, load, timing, probe).await,
+                false => producer::load(target, traffic.keyed, load, timing, probe).await,
+            };
         }
         LazyLock::force(&EPOCH);
         let sender = self.sender(servers, load.record(), traffic.keyed)?;

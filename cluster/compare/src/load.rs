@@ -41,6 +41,8 @@ pub struct Traffic {
     pub keyed: bool,
     /// With a fixed rate, latency is measured from the scheduled send time until a consumer has the record.
     pub records_per_s: Option<u32>,
+    /// The records are there already, and the cheap consumer reads them.
+    pub is_read: bool,
 }
 
 /// What is to be appended, and how.

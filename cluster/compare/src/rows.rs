@@ -30,7 +30,7 @@ impl Row {
             _ if peer == "instant" => match self.load.mode {
                 Mode::Keys | Mode::Watched | Mode::Swap | Mode::Lookup => true,
                 // At a fixed rate, a consumer reads the records.
-                Mode::Librdkafka(traffic) => traffic.records_per_s.is_none(),
+                Mode::Librdkafka(traffic) => traffic.records_per_s.is_none() && !traffic.is_read,
                 Mode::Unary | Mode::Stream | Mode::Produced(_) | Mode::Consumed => false,
             },
             // The rows in which etcd gets other calls than Balsa.
@@ -75,7 +75,9 @@ pub const ROWS: &[Row] = &[
     of_librdkafka("e2e", "from producer to consumer, 10,000 records/s without keys", false, Some(10_000)),
     of_cheap_producer("cheap-produce-keys", "prepared batches of 900 records of 100 B with keys", true, 900),
     of_cheap_producer("cheap-produce-small", "prepared batches of 10 records of 100 B with keys", true, 10),
+    of_cheap_producer("cheap-produce-medium", "prepared batches of 1,200 records of 100 B without keys", false, 1200),
     of_cheap_producer("cheap-produce-large", "prepared batches of 8,000 records of 100 B without keys", false, 8000),
+    of_cheap_consumer("cheap-consume", "old batches of 900 records of 100 B that the cheap consumer reads", 900),
     of_kafka("kafka-100", "records of 100 B from Kafka's own producer, in its batches of 16 KiB", USUAL, 100),
     of_kafka("kafka-1024", "records of 1 KiB from Kafka's own producer, in its batches of 16 KiB", USUAL, 1024),
     of_kafka("kafka-100-large", "records of 100 B from Kafka's own producer, in batches of 900 kB", LARGE, 100),
@@ -93,13 +95,19 @@ const fn of_kafka(key: &'static str, title: &'static str, mode: Mode, record_byt
 }
 
 const fn of_librdkafka(key: &'static str, title: &'static str, keyed: bool, records_per_s: Option<u32>) -> Row {
-    let mode = Mode::Librdkafka(Traffic { keyed, records_per_s });
+    let mode = Mode::Librdkafka(Traffic { keyed, records_per_s, is_read: false });
     Row { against: Against::KafkaProtocol, ..of_kafka(key, title, mode, 100) }
 }
 
 const fn of_cheap_producer(key: &'static str, title: &'static str, keyed: bool, batch: usize) -> Row {
     let row = cheap(of_librdkafka(key, title, keyed, None));
     Row { load: Load { in_flight: 5, batch, ..row.load }, ..row }
+}
+
+const fn of_cheap_consumer(key: &'static str, title: &'static str, batch: usize) -> Row {
+    let row = of_cheap_producer(key, title, false, batch);
+    let mode = Mode::Librdkafka(Traffic { keyed: false, records_per_s: None, is_read: true });
+    Row { load: Load { mode, in_flight: 1, ..row.load }, ..row }
 }
 
 const fn cheap(row: Row) -> Row {

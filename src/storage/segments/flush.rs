@@ -14,7 +14,6 @@ use super::{Segment, Segments, SegmentsError};
 use crate::disk::{Disk, DiskFile, Lane, OpenMode};
 use balsa_common::ids::LogIndex;
 use bytes::Bytes;
-use futures::future::join_all;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -252,9 +251,12 @@ impl Part {
             self.allocated += len;
         }
         let runs = runs_around(self.position, std::mem::take(&mut self.bytes), &self.in_place);
-        for written in join_all(runs.into_iter().map(|(position, bytes)| file.write_at(position, bytes))).await {
-            written.map_err(|error| SegmentsError::write(&path, error))?;
+        // All are queued at once, and none may outlive the job.
+        let mut written = Ok(());
+        for write in Vec::from_iter(runs.into_iter().map(|(position, bytes)| file.write_at(position, bytes))) {
+            written = written.and(write.await.map_err(|error| SegmentsError::write(&path, error)));
         }
+        written?;
         if let Some(index) = self.seal.clone() {
             file.set_len(self.end).await.map_err(|error| SegmentsError::write(&path, error))?;
             file.sync().await.map_err(|error| SegmentsError::sync(&path, error))?;

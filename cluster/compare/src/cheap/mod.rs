@@ -5,6 +5,7 @@
 
 pub(crate) mod batches;
 pub mod calls;
+pub mod consumer;
 mod grpc;
 pub mod producer;
 pub(crate) mod requests;

@@ -117,7 +117,7 @@ async fn saturate(mut socket: TcpStream, requests: Vec<Produce>, load: Load, win
     Ok(tokio::try_join!(write, read)?.1)
 }
 
-async fn collect(mut tasks: JoinSet<Result<Acks, Failure>>, window: Window) -> Result<Acks, Failure> {
+pub(super) async fn collect(mut tasks: JoinSet<Result<Acks, Failure>>, window: Window) -> Result<Acks, Failure> {
     let mut total = Acks::default();
     loop {
         let next = tokio::time::timeout_at(window.end() + DELIVERY_TIMEOUT, tasks.join_next()).await;

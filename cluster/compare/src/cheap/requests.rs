@@ -1,13 +1,19 @@
-//! Encodes Kafka's Metadata and Produce requests, and decodes their responses. It does no IO.
+//! Encodes Kafka's Metadata, Produce and Fetch requests, and decodes their responses. It does no IO.
 
 use crate::failure::Failure;
-use crate::kafka_wire::{put_string, Reader, METADATA, METADATA_VERSION, NULL, PRODUCE, PRODUCE_VERSION};
+use crate::kafka_wire::{
+    put_string, Reader, FETCH, FETCH_VERSION, METADATA, METADATA_VERSION, NULL, PRODUCE, PRODUCE_VERSION,
+};
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 
 const CLIENT_ID: &str = "balsa-compare";
 const ACKS_ALL: i16 = -1;
 const PRODUCE_TIMEOUT_MS: i32 = 30_000;
+/// The defaults of Java's consumer.
+pub const FETCH_BYTES_MAX: i32 = 50 << 20;
+const PARTITION_BYTES_MAX: i32 = 1 << 20;
+const FETCH_WAIT_MS: i32 = 500;
 
 /// A request for one partition. Its correlation id is the partition's number, so it never changes.
 #[derive(Clone, Debug)]
@@ -52,6 +58,68 @@ impl Produce {
             code => Err(Failure::Failed(format!("Produce to partition {} got error code {code}", self.partition))),
         }
     }
+}
+
+/// Reads each of these partitions from its offset.
+pub fn fetch(topic: &str, offsets: &[(usize, i64)]) -> Bytes {
+    let mut request = header(FETCH, FETCH_VERSION, 0);
+    request.put_i32(-1); // replica id
+    request.put_i32(FETCH_WAIT_MS);
+    request.put_i32(1); // least bytes
+    request.put_i32(FETCH_BYTES_MAX);
+    request.put_u8(0); // read uncommitted
+    request.put_i32(1); // topics
+    put_string(&mut request, topic);
+    request.put_i32(offsets.len() as i32);
+    for (partition, offset) in offsets {
+        request.put_i32(*partition as i32);
+        request.put_i64(*offset);
+        request.put_i32(PARTITION_BYTES_MAX);
+    }
+    with_length(&request, 0)
+}
+
+/// One partition's part of the response to `fetch`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fetched {
+    pub partition: usize,
+    pub high_watermark: i64,
+    /// The offset after its last whole batch, if it has one.
+    pub next_offset: Option<i64>,
+}
+
+/// # Errors
+/// `Failed` if a partition has an error.
+pub fn fetched(response: &[u8]) -> Result<Vec<Fetched>, Failure> {
+    let mut response = Reader(response);
+    response.take(4 + 4 + 4)?; // correlation id, throttle time, topics
+    response.string()?;
+    let mut partitions = Vec::new();
+    for _ in 0..response.length()? {
+        let partition = response.length()?;
+        let code = response.i16()?;
+        if code != 0 {
+            return Err(Failure::Failed(format!("Fetch from partition {partition} got error code {code}")));
+        }
+        let high_watermark = response.i64()?;
+        response.i64()?; // last stable offset
+        let aborts = response.length()?;
+        response.take(16 * aborts)?;
+        let bytes = response.length()?;
+        let mut batches = Reader(response.take(bytes)?);
+        let next_offset = std::iter::from_fn(|| offset_after_batch(&mut batches).ok()).last();
+        partitions.push(Fetched { partition, high_watermark, next_offset });
+    }
+    Ok(partitions)
+}
+
+/// Fails at the end, which Kafka may put inside a batch.
+fn offset_after_batch(batches: &mut Reader<'_>) -> Result<i64, Failure> {
+    let base_offset = batches.i64()?;
+    let bytes = batches.length()?;
+    let mut batch = Reader(batches.take(bytes)?);
+    batch.take(4 + 1 + 4 + 2)?; // leader epoch, magic, checksum, attributes
+    Ok(base_offset + i64::from(batch.i32()?) + 1)
 }
 
 pub fn metadata(topic: &str) -> Bytes {

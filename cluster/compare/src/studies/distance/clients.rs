@@ -41,7 +41,7 @@ fn clients(partitions: u32, properties: &str) -> Clients {
 /// The acknowledged MB/s of records of 50 kB at full speed. Their keys spread them evenly over the partitions.
 pub async fn produce(cluster: &dyn Cluster, partitions: u32, property: &str, timing: Timing) -> Result<f64, Failure> {
     let clients = clients(partitions, &format!("linger.ms=50 queue.buffering.max.kbytes=32000 {property}"));
-    let traffic = Traffic { keyed: true, records_per_s: None };
+    let traffic = Traffic { keyed: true, records_per_s: None, is_read: false };
     let load = Load { mode: Mode::Librdkafka(traffic), record_bytes: LARGE_BYTES, ..Load::single() };
     let measured = clients.load(&cluster.addresses(), &load, traffic, timing, cluster.processes().probe()).await?;
     Ok(measured.records_per_s / LARGE_PER_MB as f64)
