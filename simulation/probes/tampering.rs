@@ -113,14 +113,15 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The ticks that have elapsed, and the term and role in which they count.
-    pub(super) fn election_timer(&self) -> (usize, (u64, StateRole)) {
+    /// The ticks that have elapsed, and the term, role and commit index in which they count. A request can start a campaign, and end
+    /// it at once by reporting the commit of a membership change.
+    pub(super) fn election_timer(&self) -> (usize, (u64, StateRole, u64)) {
         let raft = &self.raw_node.raft;
-        (raft.election_elapsed, (raft.term, raft.state))
+        (raft.election_elapsed, (raft.term, raft.state, raft.raft_log.committed))
     }
 
     /// A request that gets no vote must leave the timer alone. The livelock that follows is too rare to wait for.
-    pub(super) fn check_election_timer(&self, before: (usize, (u64, StateRole)), kind: MessageType, from: u64) {
+    pub(super) fn check_election_timer(&self, before: (usize, (u64, StateRole, u64)), kind: MessageType, from: u64) {
         let gets_no_vote = kind == MessageType::MsgRequestPreVote
             || kind == MessageType::MsgRequestVote && self.raw_node.raft.vote != from;
         let after = self.election_timer();

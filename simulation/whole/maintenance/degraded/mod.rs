@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// Guarantee 16 applies from this time after a fault began.
 const REMEDIED: Duration = Duration::from_secs(15);
+/// Links that have just become slow still have the window of fast ones, which can delay heartbeats until then.
+const WINDOW_DRAINED: Duration = Duration::from_secs(5);
 const OBSERVED: Duration = Duration::from_secs(45);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 const BULK_PARTITIONS: u32 = 36;
@@ -198,7 +200,11 @@ impl Scene<'_> {
         sleep(healthy).await;
         let (began, mut terms) = (Instant::now(), self.terms().await?);
         let remedied = began + if self.fault == DeadLanes { Duration::from_secs(5) } else { REMEDIED };
-        sleep(REMEDIED).await;
+        sleep(WINDOW_DRAINED).await;
+        if self.fault == FullLinks {
+            terms = self.terms().await?;
+        }
+        sleep(REMEDIED - WINDOW_DRAINED).await;
         if !matches!(self.fault, SlowDisks | FullLinks | DeadLanes | Nothing) {
             terms = self.terms().await?;
         }
