@@ -7,17 +7,20 @@ use super::json_record::JsonRecord;
 use super::output::{counted, grouped, stderr_is_terminal, Out, Table};
 use super::schema::{Decoder, Writer};
 use super::{signals, Common};
-use balsa_client::views::{Change, Changes, Newest, Standing, View, ViewError, ViewOptions};
+use balsa_client::views::{ask_owner, Change, Changes, Entry, Newest, Standing, View, ViewError, ViewOptions};
 use balsa_client::Client;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a view may take to write what it has seen.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a lookup waits for a process that has the view open and does not answer, and how often it tries.
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
+const IN_USE_RETRY: Duration = Duration::from_millis(50);
 /// How often progress is shown.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 /// Listed entries that wait to be decoded. The listing blocks while there are this many.
@@ -83,52 +86,98 @@ pub fn run(common: &Common, args: ViewArgs) -> crate::Running<'_> {
 
 async fn execute(common: &Common, args: ViewArgs) -> Result<(), Failure> {
     be_silent_about_damage();
-    let mut options = ViewOptions::new(&args.dir);
-    options.anew = matches!(args.action, Action::Rebuild);
     let client = common.client()?;
-    let view = Arc::new(View::open(&client, &args.topic, Newest, options).await?);
-    if let Some(reason) = view.built_anew() {
-        eprintln!("balsa: rebuilding the view: {reason}");
-    }
-    let answered = answer(common, &client, &view, &args).await;
-    if let Some(view) = Arc::into_inner(view) {
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, view.close()).await; // what is not written is read again
-    }
-    answered
-}
-
-async fn answer(common: &Common, client: &Client, view: &Arc<View>, args: &ViewArgs) -> Result<(), Failure> {
-    // What was just begun has nothing to say yet.
-    if !args.now || view.built_anew().is_some() || matches!(args.action, Action::Rebuild) {
-        reach_end(view).await?;
-    }
     let mut printer = Printer {
         out: common.out(),
         topic: &args.topic,
         shows_keys: matches!(args.action, Action::List { .. }),
-        decoder: args.decode.then(|| Decoder::new(client)),
+        decoder: args.decode.then(|| Decoder::new(&client)),
     };
-    match &args.action {
-        Action::Get { key, key_schema } => {
-            let stored = stored_key(client, key, key_schema.as_deref()).await?;
-            let entry = view.get(&stored)?;
-            let entry = entry.ok_or_else(|| Failure::not_found(format!("{} has no key {key:?}", args.topic)))?;
-            printer.print(&(stored.into(), Some(entry))).await?;
+    if let Action::Get { key, key_schema } = &args.action {
+        let stored = stored_key(&client, key, key_schema.as_deref()).await?;
+        let entry = look_up(&client, &args, &stored).await?;
+        let entry = entry.ok_or_else(|| Failure::not_found(format!("{} has no key {key:?}", args.topic)))?;
+        printer.print(&(stored.into(), Some(entry))).await?;
+    } else {
+        let view = Arc::new(open(&client, &args, None).await?);
+        let shown = tokio::select! {
+            shown = show(&mut printer, &client, &view, &args) => shown,
+            // Without a socket, lookups fail as if this were any other program.
+            Ok(()) = view.serve_lookups() => Ok(()),
+        };
+        if let Some(view) = Arc::into_inner(view) {
+            close(view).await;
         }
-        Action::List { prefix, follow } => {
-            let changes = match args.decode {
-                true => list_decoded(&mut printer, view.clone(), prefix.clone()).await?,
-                false => list(&mut printer, view, prefix)?,
-            };
-            if *follow {
-                client.keep_discovering();
-                signals::while_wanted(go_on(&mut printer, view, changes)).await?;
-            }
-        }
-        Action::Describe | Action::Rebuild => describe(&mut printer.out, &args.topic, &view.standing())?,
+        shown?;
     }
     printer.out.flush()?;
     printer.decoder.map_or(Ok(()), Decoder::finish)
+}
+
+async fn open(client: &Client, args: &ViewArgs, only_key: Option<&[u8]>) -> Result<View, ViewError> {
+    let mut options = ViewOptions::new(&args.dir);
+    options.anew = matches!(args.action, Action::Rebuild);
+    options.only_key = only_key.map(<[u8]>::to_vec);
+    let view = View::open(client, &args.topic, Newest, options).await?;
+    if let Some(reason) = view.built_anew() {
+        eprintln!("balsa: rebuilding the view: {reason}");
+    }
+    Ok(view)
+}
+
+async fn close(view: View) {
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, view.close()).await; // what is not written is read again
+}
+
+/// Reads a key from the view, or asks the process that has it open.
+async fn look_up(client: &Client, args: &ViewArgs, key: &[u8]) -> Result<Option<Entry>, ViewError> {
+    let deadline = Instant::now() + IN_USE_TIMEOUT;
+    let mut only_key = Some(key);
+    loop {
+        let view = match open(client, args, only_key).await {
+            Err(ViewError::InUse(dir)) if Instant::now() < deadline => {
+                if let Some(entry) = ask_owner(client, &args.topic, &dir, key, !args.now).await? {
+                    return Ok(entry);
+                }
+                tokio::time::sleep(IN_USE_RETRY).await;
+                continue;
+            }
+            opened => opened?,
+        };
+        let found = catch_up(&view, args).await.and_then(|()| view.get(key));
+        close(view).await;
+        match found {
+            // Catching up has met damage in another range. Verifying all of them leads to a rebuild.
+            Err(ViewError::Stopped(cause)) if matches!(*cause, ViewError::Database(_)) && only_key.is_some() => {
+                only_key = None;
+            }
+            found => return found,
+        }
+    }
+}
+
+async fn catch_up(view: &View, args: &ViewArgs) -> Result<(), ViewError> {
+    // What was just begun has nothing to say yet.
+    if !args.now || view.built_anew().is_some() || matches!(args.action, Action::Rebuild) {
+        reach_end(view).await?;
+    }
+    Ok(())
+}
+
+async fn show(printer: &mut Printer<'_>, client: &Client, view: &Arc<View>, args: &ViewArgs) -> Result<(), Failure> {
+    catch_up(view, args).await?;
+    let Action::List { prefix, follow } = &args.action else {
+        return Ok(describe(&mut printer.out, &args.topic, &view.standing())?);
+    };
+    let changes = match args.decode {
+        true => list_decoded(printer, view.clone(), prefix.clone()).await?,
+        false => list(printer, view, prefix)?,
+    };
+    if *follow {
+        client.keep_discovering();
+        signals::while_wanted(go_on(printer, view, changes)).await?;
+    }
+    Ok(())
 }
 
 async fn stored_key(client: &Client, key: &str, subject: Option<&str>) -> Result<Vec<u8>, Failure> {
@@ -174,7 +223,7 @@ async fn go_on(printer: &mut Printer<'_>, view: &View, mut changes: Changes) -> 
 }
 
 /// Waits until the view has seen all there is, and shows people how far it is.
-async fn reach_end(view: &View) -> Result<(), Failure> {
+async fn reach_end(view: &View) -> Result<(), ViewError> {
     let reached = view.reach_end();
     tokio::pin!(reached);
     let mut shown = false;
@@ -184,7 +233,7 @@ async fn reach_end(view: &View) -> Result<(), Failure> {
                 if shown {
                     eprintln!();
                 }
-                return Ok(ended?);
+                return ended;
             }
             Err(_) if stderr_is_terminal() => {
                 let seen = view.standing().partitions.iter().map(|(_, span)| span.next.0 - span.from.0).sum();

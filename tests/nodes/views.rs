@@ -154,6 +154,8 @@ async fn whatever_is_damaged_a_view_answers_right() {
     assert_eq!(list(&cluster), table);
     for seed in 0..DAMAGES {
         let damaged = damage(&dir(&cluster), &mut StdRng::seed_from_u64(seed));
+        let (key, value) = table.iter().nth(seed as usize * 50).unwrap();
+        assert_eq!(view(&cluster, &["get", key]).stdout, format!("{value}\n").as_bytes(), "after damage to {damaged}");
         assert!(list(&cluster) == table, "wrong behind damage {seed} to {damaged}");
     }
 }
@@ -225,6 +227,9 @@ async fn a_list_that_follows_prints_what_changes_and_a_deleted_key_without_a_tab
     shows("ann\t1\nbob\t2\n");
     assert!(cluster.balsa(&["append", "users", "--json", r#"{"key":"ann","value":null}"#]).status.success());
     shows("ann\t1\nbob\t2\nann\n");
+    append(&cluster, "users", "bob\t3\n");
+    assert_eq!(view(&cluster, &["get", "bob"]).stdout, b"3\n", "the process that follows answers lookups");
+    assert_eq!(view(&cluster, &["get", "ann"]).status.code(), Some(3));
     send_signal(following.id(), Signal::Interrupt);
     assert!(following.wait().expect("it ends").success());
 }

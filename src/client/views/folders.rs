@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <dir>/<topic>/<view>/lock            held while a process has the view open
+//! <dir>/<topic>/<view>/socket          where that process answers lookups
 //! <dir>/<topic>/<view>/<what>-<n>      a database; <what> follows from the topic's identity and the definition
 //! <dir>/<topic>/<view>/<what>-<n>.kept set aside, since the log no longer has all that it counted
 //! ```
@@ -52,18 +53,23 @@ impl Folders {
     ///
     /// # Errors
     /// If a new database cannot be created.
-    pub fn open(&self, starts: &BTreeMap<u32, Offset>, anew: bool) -> Result<(Store, Option<String>), ViewError> {
+    pub fn open(
+        &self,
+        starts: &BTreeMap<u32, Offset>,
+        anew: bool,
+        only_key: Option<&[u8]>,
+    ) -> Result<(Store, Option<String>), ViewError> {
         let newest = self.numbers()?.last().copied();
         let mut reason = None;
         // The newest was set aside if another definition has taken its place meanwhile.
         if let Some(number) = newest.filter(|number| !anew && self.database(*number).exists()) {
-            match Store::open(&self.database(number)).and_then(|store| without_gap(store, starts)) {
+            match Store::open(&self.database(number), only_key).and_then(|store| without_gap(store, starts)) {
                 Ok(store) => return Ok((store, None)),
                 Err(why) => reason = Some(why),
             }
         }
         let path = self.database(newest.map_or(1, |number| number + 1));
-        let begun = Store::open(&path).map_err(ViewError::Database).and_then(|mut store| {
+        let begun = Store::open(&path, None).map_err(ViewError::Database).and_then(|mut store| {
             let mut state = store.state.clone();
             state.partitions = starts.iter().map(|(of, start)| (*of, Span { from: *start, next: *start })).collect();
             store.write(std::iter::empty(), state)?;
@@ -98,6 +104,11 @@ impl Folders {
             .map_err(failed)?;
         }
         Ok(())
+    }
+
+    #[cfg(all(unix, not(madsim)))]
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     fn database(&self, number: u64) -> PathBuf {

@@ -92,12 +92,15 @@ pub struct ViewOptions {
     pub dir: PathBuf,
     /// Rebuild the view. The old database is kept until the new one has reached the end of the log.
     pub anew: bool,
+    /// Only this key will be read, so opening verifies only the entries near it.
+    #[doc(hidden)]
+    pub only_key: Option<Vec<u8>>,
 }
 
 impl ViewOptions {
     /// Views in `dir`.
     pub fn new(dir: impl Into<PathBuf>) -> ViewOptions {
-        ViewOptions { dir: dir.into(), anew: false }
+        ViewOptions { dir: dir.into(), anew: false, only_key: None }
     }
 }
 
@@ -111,9 +114,9 @@ impl View {
         let (described, name, definition) = (topic.clone(), fold.name().to_owned(), fold.definition());
         let take = move || Folders::take(&options.dir, &described.name, &described.id, &name, &definition);
         let folders = Arc::new(blocking(take).await?);
-        let (store, built_anew) = match open_store(client, &topic, &folders, options.anew).await {
+        let (store, built_anew) = match open_store(client, &topic, &folders, options.anew, options.only_key).await {
             Err(error @ (ViewError::OtherHistory { .. } | ViewError::MissedDeletions { .. })) => {
-                (open_store(client, &topic, &folders, true).await?.0, Some(error.to_string()))
+                (open_store(client, &topic, &folders, true, None).await?.0, Some(error.to_string()))
             }
             opened => opened?,
         };
@@ -149,11 +152,12 @@ async fn open_store(
     topic: &Topic,
     folders: &Arc<Folders>,
     rebuild: bool,
+    only_key: Option<Vec<u8>>,
 ) -> Result<(Store, Option<String>), ViewError> {
     let ends = tails(client, topic, &State::default()).await?;
     let starts: BTreeMap<u32, Offset> = (0..).zip(ends.iter().map(|end| end.start)).collect();
     let folders = folders.clone();
-    let (mut store, reason) = blocking(move || folders.open(&starts, rebuild)).await?;
+    let (mut store, reason) = blocking(move || folders.open(&starts, rebuild, only_key.as_deref())).await?;
     let mut state = store.state.clone();
     for (partition, end) in (0..).zip(tails(client, topic, &store.state).await?) {
         state.check_deletions(&topic.name, partition, end.tombstone_horizon)?;

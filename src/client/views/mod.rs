@@ -9,16 +9,23 @@
 //! | file | what it does |
 //! |---|---|
 //! | `store` | the database: checksummed entries, and a digest over all of them |
+//! | `ranges` | digests of key ranges, so that a lookup need not verify everything |
+//! | `lookups` | answers lookups of other processes |
 //! | `table` | applies records to entries, and buffers the changes |
 //! | `follow` | reads the topic, and writes the changes |
 //! | `folders` | directory layout and locking |
 
 mod folders;
 mod follow;
+#[cfg(all(unix, not(madsim)))]
+mod lookups;
+mod ranges;
 mod store;
 mod table;
 
 pub use follow::ViewOptions;
+#[cfg(all(unix, not(madsim)))]
+pub use lookups::ask_owner;
 pub use store::{Entry, Span};
 
 use super::{Bookmark, Client, ClientError, Reason, Topic};

@@ -1,8 +1,8 @@
 //! A view's database, with the integrity checks that `sled` lacks.
 //!
 //! After a single bit flip, `sled` 0.34 may open with entries missing, or panic. Each entry therefore has a checksum,
-//! and a digest of all entries is written in the same batch as the entries. Opening a view reads all entries and checks
-//! the digest.
+//! and a digest of all entries is written in the same batch as the entries. Opening a view reads all entries, or one
+//! [range](super::ranges) of them, and checks the digest.
 //!
 //! ```text
 //! 0          version u8 = 3 | entries u64 | digest u128
@@ -15,6 +15,7 @@
 //! and no hash. Numbers are little-endian, and checksums are CRC-32C. A deleted entry leaves a
 //! tombstone, because an older record from another partition may arrive later.
 
+use super::ranges::Ranges;
 use super::ViewError;
 use crate::Bookmark;
 use balsa_common::ids::{Offset, TimestampMs};
@@ -27,7 +28,7 @@ use std::time::{Duration, Instant};
 const VERSION: u8 = 3;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const STATE_KEY: [u8; 1] = [0];
-const ENTRY_PREFIX: u8 = 1;
+pub(super) const ENTRY_PREFIX: u8 = 1;
 const DELETED: u8 = 1;
 const CRC_LEN: usize = 4;
 const ENTRY_HEAD_LEN: usize = 1 + 4 + 8 + 8;
@@ -82,6 +83,7 @@ pub(super) struct State {
 pub(super) struct Store {
     pub reader: Reader,
     pub state: State,
+    ranges: Ranges,
 }
 
 /// Reads entries concurrently with the writer.
@@ -91,11 +93,11 @@ pub(super) struct Reader {
 }
 
 impl Store {
-    /// Opens a database, or makes a new one, and reads all of it.
+    /// Opens a database, or makes a new one. Verifies all of it, or the range of one key.
     ///
     /// # Errors
     /// In words, if anything in it is not as it was written.
-    pub fn open(dir: &Path) -> Result<Store, String> {
+    pub fn open(dir: &Path, only_key: Option<&[u8]>) -> Result<Store, String> {
         let opened = catch_unwind(AssertUnwindSafe(|| {
             let existed = dir.exists();
             let db = open(dir)?;
@@ -104,25 +106,29 @@ impl Store {
                 None if existed => return Err("it is empty".into()),
                 None => State::default(),
             };
-            let found = amount(&db)?;
-            if found != (state.entries, state.digest) {
-                return Err(format!("found {} entries, but {} were written", found.0, state.entries));
-            }
-            Ok(Store { reader: Reader { db }, state })
+            let mut ranges = Ranges::load(&db, state.digest)?;
+            ranges.verify(&db, only_key)?;
+            Ok(Store { reader: Reader { db }, state, ranges })
         }));
         opened.unwrap_or_else(|_| Err("the database cannot read its own files".into()))
     }
 
-    /// Writes entries, and what all amount to with them, as one.
+    /// Writes entries and the state as one, with the digests updated. Each entry comes with the hash of the one that it replaces.
     pub fn write<'a>(
         &mut self,
-        entries: impl IntoIterator<Item = (&'a Bytes, &'a Stored)>,
-        state: State,
+        entries: impl IntoIterator<Item = (&'a Bytes, &'a Stored, u128)>,
+        mut state: State,
     ) -> Result<(), ViewError> {
         let mut batch = sled::Batch::default();
-        for (key, stored) in entries {
-            batch.insert(entry_key(key), stored.encode(key));
+        let mut changes = Vec::new();
+        for (key, stored, replaced) in entries {
+            let encoded = stored.encode(key);
+            let change = hash(key, &encoded).wrapping_sub(replaced);
+            state.digest = state.digest.wrapping_add(change);
+            changes.push((&key[..], change));
+            batch.insert(entry_key(key), encoded);
         }
+        self.ranges.add(changes.into_iter(), &mut batch);
         batch.insert(&STATE_KEY, state.encode());
         self.reader.db.apply_batch(batch).map_err(failed)?;
         self.state = state;
@@ -141,18 +147,6 @@ fn open(dir: &Path) -> Result<sled::Db, String> {
             opened => return opened.map_err(|error| error.to_string()),
         }
     }
-}
-
-/// How many entries there are, and the digest over all.
-fn amount(db: &sled::Db) -> Result<(u64, u128), String> {
-    let (mut entries, mut digest) = (0, 0u128);
-    for item in db.scan_prefix([ENTRY_PREFIX]) {
-        let (key, value) = item.map_err(|error| error.to_string())?;
-        let stored = Stored::decode(&key[1..], &value).ok_or("an entry is damaged")?;
-        entries += u64::from(!stored.deleted);
-        digest = digest.wrapping_add(hash(&key[1..], &value));
-    }
-    Ok((entries, digest))
 }
 
 impl Reader {
@@ -185,7 +179,7 @@ fn damaged() -> ViewError {
     ViewError::Database("an entry is damaged; the view will be rebuilt at its next start".into())
 }
 
-fn entry_key(key: &[u8]) -> Vec<u8> {
+pub(super) fn entry_key(key: &[u8]) -> Vec<u8> {
     [&[ENTRY_PREFIX], key].concat()
 }
 
@@ -210,7 +204,7 @@ impl Stored {
         into
     }
 
-    fn decode(key: &[u8], stored: &[u8]) -> Option<Stored> {
+    pub fn decode(key: &[u8], stored: &[u8]) -> Option<Stored> {
         let (content, crc) = stored.split_last_chunk::<CRC_LEN>()?;
         if content.len() < ENTRY_HEAD_LEN || crc32c::crc32c_append(crc32c::crc32c(key), content).to_le_bytes() != *crc {
             return None;
@@ -333,9 +327,12 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("balsa-view-store-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
         let key = Bytes::from("key");
-        let state = State { entries: 1, digest: hash(&key, &stored("new").encode(&key)), ..State::default() };
-        Store::open(&dir).unwrap().write([(&key, &stored("old"))], state).unwrap();
-        let refusal = Store::open(&dir).err();
+        let mut store = Store::open(&dir, None).unwrap();
+        store.write([(&key, &stored("new"), 0)], State { entries: 1, ..State::default() }).unwrap();
+        store.reader.db.insert(entry_key(&key), stored("old").encode(&key)).unwrap();
+        store.reader.db.flush().unwrap();
+        drop(store);
+        let refusal = Store::open(&dir, None).err();
         let _ = std::fs::remove_dir_all(&dir);
         assert!(refusal.is_some_and(|why| why.contains("were written")));
     }

@@ -104,13 +104,12 @@ impl<F: Fold> Table<F> {
 
     /// Writes what changed. Returns where the view stands, and the changes if somebody wants them.
     pub fn write(&mut self, wants_changes: bool) -> Result<(State, Vec<Change>), ViewError> {
-        for (key, touched) in &self.touched {
-            let (digest, counted) = touched.written;
-            let now = hash(key, &touched.now.encode(key));
-            self.state.digest = self.state.digest.wrapping_sub(digest).wrapping_add(now);
-            self.state.entries = self.state.entries + u64::from(!touched.now.deleted) - u64::from(counted);
+        for touched in self.touched.values() {
+            self.state.entries = self.state.entries + u64::from(!touched.now.deleted) - u64::from(touched.written.1);
         }
-        self.store.write(self.touched.iter().map(|(key, touched)| (key, &touched.now)), self.state.clone())?;
+        let entries = self.touched.iter().map(|(key, touched)| (key, &touched.now, touched.written.0));
+        self.store.write(entries, self.state.clone())?;
+        self.state.digest = self.store.state.digest;
         (self.records, self.bytes) = (0, 0);
         let touched = std::mem::take(&mut self.touched);
         let change = |(key, touched): (Bytes, Touched)| (key, (!touched.now.deleted).then_some(touched.now.entry));

@@ -90,13 +90,13 @@ fn apply(table: &mut Table<impl Fold>, chunk: &Chunk) {
 #[test]
 fn an_older_record_of_another_partition_neither_replaces_a_value_nor_brings_a_deleted_key_back() {
     let dir = ViewsDir::new("newest");
-    let mut table = Table::new(Store::open(&dir.0).unwrap(), Newest);
+    let mut table = Table::new(Store::open(&dir.0, None).unwrap(), Newest);
     assert_eq!(write(&mut table, &[chunk(0, 0, 20, "b=1 a=1 a=2 c=1 c d=")]), (3, "a=2 b=1 c d=".into()));
     assert_eq!(write(&mut table, &[chunk(1, 7, 19, "a=old b c=old e=1")]).0, 4);
     assert_eq!(write(&mut table, &[chunk(1, 11, 20, "b")]), (3, "b".into()));
     drop(table);
 
-    let Store { reader, state } = Store::open(&dir.0).expect("all entries add up");
+    let Store { reader, state, .. } = Store::open(&dir.0, None).expect("all entries add up");
     let spans = Vec::from_iter(state.partitions.iter().map(|(partition, span)| (*partition, span.from.0, span.next.0)));
     assert_eq!(spans, [(0, 0, 6), (1, 7, 12)]);
     assert_eq!(Vec::from_iter(reader.scan(b"").map(|entry| entry.unwrap().0)), ["a", "d", "e"]);
@@ -108,7 +108,7 @@ fn an_older_record_of_another_partition_neither_replaces_a_value_nor_brings_a_de
 fn within_a_millisecond_the_higher_partition_wins_in_whichever_order_they_are_read() {
     for order in [[0, 1], [1, 0]] {
         let dir = ViewsDir::new("tie");
-        let mut table = Table::new(Store::open(&dir.0).unwrap(), Newest);
+        let mut table = Table::new(Store::open(&dir.0, None).unwrap(), Newest);
         let chunks = order.map(|partition| chunk(partition, 0, 5, &format!("a={partition}")));
         assert_eq!(write(&mut table, &chunks).1, "a=1");
     }
@@ -117,7 +117,7 @@ fn within_a_millisecond_the_higher_partition_wins_in_whichever_order_they_are_re
 #[test]
 fn a_fold_gets_every_record_with_the_value_before_it_and_none_behind_a_deletion() {
     let dir = ViewsDir::new("fold");
-    let mut table = Table::new(Store::open(&dir.0).unwrap(), Joined);
+    let mut table = Table::new(Store::open(&dir.0, None).unwrap(), Joined);
     assert_eq!(write(&mut table, &[chunk(0, 0, 20, "a=1 a=2 b=1 b")]), (1, "a=^12 b".into()));
     assert_eq!(write(&mut table, &[chunk(1, 0, 10, "a=3 b=2")]), (2, "a=^123 b=^2".into()));
     let seen_in_part = Chunk { first: Offset(4), count: 1, ..chunk(0, 3, 30, "a=seen a=4 a=later") };
@@ -129,7 +129,7 @@ fn a_database_goes_on_unless_the_log_starts_behind_it_and_stays_until_the_next_i
     let dir = ViewsDir::new("gap");
     let folders = dir.take("id", "d");
     let open = |starts: [u64; 2], anew| {
-        let (store, reason) = folders.open(&(0..).zip(starts.map(Offset)).collect(), anew).unwrap();
+        let (store, reason) = folders.open(&(0..).zip(starts.map(Offset)).collect(), anew, None).unwrap();
         (store.state.partitions[&1].from.0, reason)
     };
     assert_eq!([open([0, 5], false), open([0, 5], false)], [(5, None), (5, None)]);
@@ -146,7 +146,7 @@ fn a_database_goes_on_unless_the_log_starts_behind_it_and_stays_until_the_next_i
 fn another_definition_or_topic_has_another_database_which_takes_the_place_of_the_first() {
     let dir = ViewsDir::new("what");
     for (identity, definition) in [("id", "d"), ("id", "other"), ("other", "d")] {
-        dir.take(identity, definition).open(&[(0, Offset(0))].into(), false).unwrap();
+        dir.take(identity, definition).open(&[(0, Offset(0))].into(), false, None).unwrap();
     }
     assert_eq!(dir.databases(), ["1", "1", "1"]);
     dir.take("id", "other").settle(false).unwrap();
@@ -181,7 +181,7 @@ fn a_partition_that_was_added_and_trimmed_unseen_is_a_gap() {
     let dir = ViewsDir::new("added");
     let folders = dir.take("id", "d");
     let reason =
-        |starts: &[u64]| folders.open(&(0..).zip(starts.iter().copied().map(Offset)).collect(), false).unwrap().1;
+        |starts: &[u64]| folders.open(&(0..).zip(starts.iter().copied().map(Offset)).collect(), false, None).unwrap().1;
     assert_eq!([reason(&[0]), reason(&[0, 0])], [None, None]);
     assert_eq!(reason(&[0, 3]).as_deref(), Some("partition 1 was trimmed to offset 3; the view had only read up to 0"));
 }
@@ -191,7 +191,7 @@ fn a_definition_that_comes_back_begins_beside_what_was_set_aside_of_it() {
     let dir = ViewsDir::new("back");
     for definition in ["first", "second", "first", "second"] {
         let folders = dir.take("id", definition);
-        let (store, reason) = folders.open(&[(0, Offset(5))].into(), false).unwrap();
+        let (store, reason) = folders.open(&[(0, Offset(5))].into(), false, None).unwrap();
         assert_eq!((store.state.partitions.get(&0).map(|span| span.next), reason), (Some(Offset(5)), None));
         drop(store);
         folders.settle(true).unwrap();
@@ -203,13 +203,13 @@ fn a_definition_that_comes_back_begins_beside_what_was_set_aside_of_it() {
 fn a_database_without_its_state_is_not_taken_for_an_empty_view() {
     let dir = ViewsDir::new("empty");
     fs::create_dir_all(&dir.0).unwrap();
-    assert_eq!(Store::open(&dir.0).err().as_deref(), Some("it is empty"));
+    assert_eq!(Store::open(&dir.0, None).err().as_deref(), Some("it is empty"));
 }
 
 #[test]
 fn a_write_is_due_sooner_where_somebody_hears_of_it_and_not_behind_the_last() {
     let dir = ViewsDir::new("full");
-    let mut table = Table::new(Store::open(&dir.0).unwrap(), Newest);
+    let mut table = Table::new(Store::open(&dir.0, None).unwrap(), Newest);
     let is_full = |table: &Table<Newest>| [true, false].map(|heard| table.is_full(heard));
     // The batch and its value take 0.6 MB each.
     apply(&mut table, &chunk(0, 0, 1, &format!("a={}", "x".repeat(600_000))));
@@ -251,7 +251,7 @@ fn the_newest_database_is_that_with_the_highest_number_and_a_damaged_one_is_buil
     for number in ["9", "10", "2", "7.kept", "8.kept"] {
         fs::create_dir(dir.0.join(format!("t/---v/{what}-{number}"))).unwrap();
     }
-    assert_eq!(folders.open(&[(0, Offset(0))].into(), false).unwrap().1.as_deref(), Some("it is empty"));
+    assert_eq!(folders.open(&[(0, Offset(0))].into(), false, None).unwrap().1.as_deref(), Some("it is empty"));
     folders.settle(false).unwrap();
     assert_eq!(dir.databases(), ["11", "7.kept", "8.kept"]);
 }
@@ -259,10 +259,10 @@ fn the_newest_database_is_that_with_the_highest_number_and_a_damaged_one_is_buil
 #[test]
 fn a_database_that_is_about_to_be_closed_is_waited_for() {
     let dir = ViewsDir::new("closing");
-    let mut held = Store::open(&dir.0).unwrap();
+    let mut held = Store::open(&dir.0, None).unwrap();
     held.write(std::iter::empty(), State::default()).unwrap();
     std::thread::scope(|scope| {
-        let opening = scope.spawn(|| Store::open(&dir.0).err());
+        let opening = scope.spawn(|| Store::open(&dir.0, None).err());
         // The outcome is the same if the other thread comes later.
         std::thread::park_timeout(std::time::Duration::from_millis(50));
         drop(held);
@@ -273,7 +273,7 @@ fn a_database_that_is_about_to_be_closed_is_waited_for() {
 #[test]
 fn records_of_one_write_build_on_each_other_and_on_what_is_stored() {
     let dir = ViewsDir::new("one-write");
-    let mut table = Table::new(Store::open(&dir.0).unwrap(), Joined);
+    let mut table = Table::new(Store::open(&dir.0, None).unwrap(), Joined);
     assert_eq!(write(&mut table, &[chunk(0, 0, 5, "a=1")]), (1, "a=^1".into()));
     assert_eq!(write(&mut table, &[chunk(0, 1, 5, "a=2 a=3")]), (1, "a=^123".into()));
 }
