@@ -16,7 +16,7 @@
 
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_answerer, HandshakeError};
-use super::outbox::{weight_of, Outbox, Outgoing};
+use super::outbox::{is_small_append, weight_of, Outbox, Outgoing};
 use super::parts::Part;
 use super::sequences::RolledBack;
 use super::window::Window;
@@ -390,7 +390,11 @@ impl Link {
         self.shared.health.count_traffic(freed_bytes);
         let frame = match outgoing {
             Outgoing::Batch(messages) => {
-                let acknowledge = self.window.sent(freed_bytes, !reports.is_empty(), Instant::now());
+                let now = Instant::now();
+                if messages.iter().any(is_small_append) {
+                    self.window.note_small_append(now);
+                }
+                let acknowledge = self.window.sent(freed_bytes, !reports.is_empty(), now);
                 Frame::Batch(wire::Batch { acknowledge, reports, ..self.batch_of(messages) })
             }
             Outgoing::Part(Part { entry_bytes, data, last }) => {

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The cluster metadata and each internal topic get the bandwidth of this many partitions.
 const COORDINATION_WEIGHT: usize = 16;
+const SMALL_APPEND_BYTES_MAX: usize = 4 << 10;
 
 /// What a link can send now.
 #[derive(Clone, Copy)]
@@ -189,6 +190,12 @@ fn may_overtake(message: &GroupMessage) -> bool {
 
 fn has_data(message: &GroupMessage) -> bool {
     weight(message) > size_of::<raft::eraftpb::Message>()
+}
+
+/// Whether somebody probably waits for it alone, as for a put.
+pub(crate) fn is_small_append(message: &GroupMessage) -> bool {
+    let is_append = message.message.as_ref().is_some_and(|it| it.msg_type() == MessageType::MsgAppend);
+    is_append && has_data(message) && weight(message) <= SMALL_APPEND_BYTES_MAX
 }
 
 /// A leader repeats a probe or a snapshot that got no response, even if it has not left yet.

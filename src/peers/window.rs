@@ -1,7 +1,8 @@
 //! Limits the data in flight on a link to what it carries in two round trips and 50 ms.
 //!
 //! Priority in the send queue is useless if seconds of entries are already in the socket. So the sender times some frames,
-//! and scales the window by the result.
+//! and scales the window by the result. While small appends share a fast link with a bulk load, it allows 2 ms instead, which costs
+//! that load some throughput.
 
 use super::outbox::Allowance;
 use balsa_common::limits::{LINK_WINDOW_BATCHES, LINK_WINDOW_BYTES, PEER_BATCH_BYTES_MAX};
@@ -12,6 +13,11 @@ use tokio::time::Instant;
 const BYTES_MIN: usize = LINK_WINDOW_BYTES / 64;
 /// How long a heartbeat may wait behind entries.
 const QUEUEING_MAX: Duration = Duration::from_millis(50);
+/// The same for a small append, as long as the window stays this large. A smaller one would starve a peer that is slow to reply.
+const SHORT_QUEUEING_MAX: Duration = Duration::from_millis(2);
+const SHORT_BYTES_MIN: usize = LINK_WINDOW_BYTES / 8;
+/// For how long after a small append the next one is expected.
+const SHORT_FOR: Duration = Duration::from_secs(1);
 
 struct Sent {
     bytes: usize,
@@ -40,13 +46,18 @@ pub(super) struct Window {
     round_trip: Option<Duration>,
     /// By how much the last probe exceeded it.
     delay: Option<Duration>,
+    last_small_append: Option<Instant>,
 }
 
 impl Window {
     pub fn new(round_trip: Option<Duration>) -> Window {
         let bytes_max = if round_trip.is_some() { BYTES_MIN } else { LINK_WINDOW_BYTES };
         let (frames, bytes, untimed_bytes, taken, progress, delay) = Default::default();
-        Window { frames, bytes, bytes_max, untimed_bytes, taken, progress, round_trip, delay }
+        Window { frames, bytes, bytes_max, untimed_bytes, taken, progress, round_trip, delay, last_small_append: None }
+    }
+
+    pub fn note_small_append(&mut self, now: Instant) {
+        self.last_small_append = Some(now);
     }
 
     pub fn takes_frames(&self) -> bool {
@@ -102,9 +113,16 @@ impl Window {
             return;
         }
         // A short burst says little about a link's rate, so growth is limited.
-        let factor = (2 * round_trip + QUEUEING_MAX).div_duration_f64(took).min(4.0);
-        let fitting = ((bytes_in_flight as f64 * factor) as usize).clamp(BYTES_MIN, LINK_WINDOW_BYTES);
-        self.bytes_max = if factor < 1.0 { self.bytes_max.min(fitting) } else { self.bytes_max.max(fitting) };
+        let bytes_within = |queueing: Duration| {
+            (bytes_in_flight as f64 * (2 * round_trip + queueing).div_duration_f64(took).min(4.0)) as usize
+        };
+        let mut fitting = bytes_within(QUEUEING_MAX);
+        if self.last_small_append.is_some_and(|at| now - at < SHORT_FOR) {
+            fitting = fitting.min(bytes_within(SHORT_QUEUEING_MAX).max(SHORT_BYTES_MIN));
+        }
+        let was_late = fitting < bytes_in_flight;
+        let fitting = fitting.clamp(BYTES_MIN, LINK_WINDOW_BYTES);
+        self.bytes_max = if was_late { self.bytes_max.min(fitting) } else { self.bytes_max.max(fitting) };
     }
 
     pub fn take_delay(&mut self) -> Option<Duration> {
@@ -149,5 +167,16 @@ mod tests {
                 assert!(used > 0.9 && wait < 2 * QUEUEING_MAX + round_trip, "{rate}, {round_trip:?}: {used}, {wait:?}");
             }
         }
+    }
+
+    #[test]
+    fn small_appends_shorten_the_queue_of_a_fast_link_while_they_last_and_leave_it_full() {
+        let round_trip = Duration::from_micros(200);
+        let mut window = Window::new(Some(round_trip));
+        window.note_small_append(Instant::now() + Duration::from_secs(10));
+        let (used, short) = saturate(&mut window, 200e6, round_trip);
+        window.note_small_append(Instant::now());
+        let (_, long) = saturate(&mut window, 200e6, round_trip);
+        assert!(used > 0.9 && short < 2 * SHORT_QUEUEING_MAX && long > 4 * short, "{used}, {short:?}, {long:?}");
     }
 }
