@@ -355,7 +355,7 @@ pub const JOURNAL_UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 pub const BASE_MOVE_BYTES: u64 = 4 << 20;
 
 /// Batches of this many bytes or more are written once, in place in their segment. Smaller ones would not pay for the sync.
-pub const IN_PLACE_BYTES_MIN: usize = 96 << 10;
+pub const IN_PLACE_BYTES_MIN: usize = 120 << 10;
 /// Segments that are written in place at a time.
 pub const IN_PLACE_WRITES_MAX: usize = 4;
 
