@@ -1,7 +1,7 @@
 //! Large batches reach each disk once, and survive kills.
 
 use crate::recovery::{done, replicas_agree};
-use crate::support::{admit_heavy, expect, inspect, journal_dir, said, Cluster};
+use crate::support::{admit_heavy, expect, journal_dir, printed, Cluster};
 
 /// Lines of 1 KiB, which `balsa append` sends in batches of 256 KiB.
 fn lines(round: usize, megabytes: usize) -> String {
@@ -22,7 +22,8 @@ async fn batches_that_are_only_in_their_segments_survive_kills_of_all_nodes_and_
     for round in 0..3 {
         // A node writes in place once the segment exists, and only while its syncs are quick.
         let is_in_place = |cluster: &Cluster| {
-            said(&inspect("journal", &journal_dir(&cluster.nodes[0].dir))).contains("the rest is in the segment")
+            let journal = journal_dir(&cluster.nodes[0].dir).display().to_string();
+            printed(&cluster.balsa(&["inspect", "journal", &journal])).contains("the rest is in the segment")
         };
         append(&cluster, &mut appended, &lines(round, 5));
         for _ in 0..30 {

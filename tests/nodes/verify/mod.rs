@@ -270,7 +270,9 @@ async fn damage_in_a_stopped_node_s_directory_is_named_with_the_records_that_are
     for file in &files[last..] {
         std::fs::remove_file(file).expect("the file goes");
     }
-    let found = looked_through(&cluster, 1, 7);
+    let mut found = looked_through(&cluster, 1, 7);
+    // Later entries are reported too, if they were written in place.
+    found.retain(|line| !line["reason"].as_str().is_some_and(|why| why.contains("the WAL refers to it")));
     let told = (&found[1]["start"], &found[1]["end"], found.len());
     assert_eq!(told, (&lost.start.into(), &lost.end.into(), 3), "{found:?}");
 
