@@ -7,6 +7,7 @@ use super::disk::{Gate, GatedDisk, Seen as SeenOnDisk, GROUPS_DIR, JOURNAL_DIR};
 use super::shared::{End, Event, Reply, Shared};
 use super::shell::{Done, Seen, Tasks, WorldShell};
 use crate::faults::Trigger;
+use crate::rule;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, Offset, ReplicaId};
 use balsa_common::level::Level;
 use balsa_group::driver::open_segments;
@@ -16,7 +17,7 @@ use balsa_group::host::{Host, HostError, HostOptions, Present, SyncState};
 use balsa_group::jobs::JobDone;
 use balsa_group::replica::{Replica, ReplicaOptions};
 use balsa_state::Machine;
-use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::disk::sim::{SimDisk, Survival};
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::{GroupWrite, IdleProgress, Journal, JournalError, JournalIdentity, Recovered};
@@ -88,6 +89,8 @@ pub struct Process {
     pub life: u64,
     pub gate: Gate,
     disk: Arc<dyn Disk>,
+    /// The same without gates, unless an entry in place was damaged when it started.
+    intact_disk: Option<SimDisk>,
     pub host: Host<Machine>,
     tasks: Tasks,
     seen: BTreeMap<GroupId, Seen>,
@@ -161,6 +164,7 @@ impl Process {
             tasks: Tasks::new(gate.clone(), JOURNAL_TASK + 1),
             gate,
             disk,
+            intact_disk: recovered.damaged.is_empty().then(|| home.disk.clone()),
             seen: BTreeMap::new(),
             answered: None,
             journal: Some(Box::new(journal)),
@@ -545,7 +549,21 @@ impl Process {
                 SeenOnDisk::Seal => Trigger::SegmentSeal,
                 SeenOnDisk::Rename => Trigger::Rename,
             };
+            // Reading the journal at every group commit would take too long.
+            if seen == SeenOnDisk::Rename || self.life % 32 == 3 {
+                self.check_references(shared);
+            }
             shared.moment(trigger, self.node);
+        }
+    }
+
+    /// A power failure would leave every entry in place intact. The moments in which it might not are too short to wait for one.
+    fn check_references(&self, shared: &mut Shared) {
+        let Some(disk) = &self.intact_disk else { return };
+        let disk = disk.fork().crash_with(&mut |_| Survival::Lost);
+        let recovered = now(Journal::look(&disk, &PathBuf::from(JOURNAL_DIR), &mut Vec::new())).unwrap_or_default();
+        if let Some(damage) = recovered.damaged.values().next() {
+            shared.broke(rule::REFUSED_UNHARMED, &[self.node], format!("after a power failure, {damage}"));
         }
     }
 
