@@ -29,7 +29,7 @@ pub struct Ending {
     pub lacking: Range<Offset>,
     /// The consumer groups that had read further.
     pub set_back: Vec<SetBack>,
-    /// Why records of a backup or of the archive are left out.
+    /// Why stored records are left out.
     pub damage: Option<String>,
     /// The last stable offset, if transactions are open at the end, and may be aborted although they had committed.
     pub stable: Option<Offset>,

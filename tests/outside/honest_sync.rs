@@ -82,6 +82,38 @@ async fn nothing_that_promises_durability_leaves_before_its_sync() {
     receipts_follow_a_majority(&nodes, &seen, &promised);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs strace; run: cargo test --test outside -- --ignored"]
+async fn a_segment_is_synced_before_the_journal_refers_to_it() {
+    trace::require();
+    let mut cluster = Cluster::laid_out("honest-in-place", 1);
+    let file = cluster.scratch.0.join("trace");
+    cluster.nodes[0].wrapped_in = trace::tracing_writes_to(&file);
+    cluster.nodes[0].start();
+    cluster.wait_until_up().await;
+    expect(&cluster.balsa(&["topic", "create", TOPIC]), 0, &[]);
+    for letter in b'a'..=b'l' {
+        expect(&cluster.balsa_fed(&["append", TOPIC], &vec![letter; 900_000]), 0, &[]);
+    }
+    cluster.nodes[0].kill();
+    wait_for("the trace's end", || fs::read_to_string(&file).ok()?.contains("killed by SIGKILL").then_some(()));
+
+    let calls = trace::read(&file);
+    let has = |call: &Call, text: &[u8]| call.bytes.windows(text.len()).any(|part| part == text);
+    let mut references = 0;
+    for reference in calls.iter().filter(|call| call.target.contains("/journal/journal-") && has(call, b".seg")) {
+        let letter = (b'a'..=b'l').find(|letter| has(reference, &[*letter; 64])).expect("the rest of a record");
+        let before = || calls.iter().filter(|call| call.target.ends_with(".seg") && call.returned < reference.entered);
+        let writes = Vec::from_iter(before().filter(|call| call.bytes.first() == Some(&letter)));
+        let written = writes.iter().map(|call| call.returned).max();
+        let is_synced = before().any(|call| call.is_sync() && call.result == 0 && Some(call.entered) > written);
+        let bytes: i64 = writes.iter().map(|call| call.result).sum();
+        assert!(is_synced && bytes > 890_000, "line {}: {bytes} bytes", reference.entered.line + 1);
+        references += 1;
+    }
+    assert!(references > 0, "nothing was written in place");
+}
+
 /// Appends all records, and returns what was promised.
 async fn append_all(cluster: &Cluster) -> Promised {
     let new = NewTopic { partitions: Some(PARTITIONS), ..NewTopic::default() };

@@ -11,6 +11,8 @@ use std::collections::HashMap;
 
 /// Records that are written together.
 const RECORDS_PER_WRITE: usize = 100_000;
+/// Or those of this many keys. `sled` frees no memory within a batch, so larger ones are slower.
+const KEYS_PER_WRITE: usize = 2_000;
 /// Or so many bytes of them.
 const BYTES_PER_WRITE: usize = 16 << 20;
 
@@ -43,7 +45,7 @@ impl<F: Fold> Table<F> {
     /// them: those are smaller.
     pub fn is_full(&self, heard: bool) -> bool {
         let bytes_max = if heard { BYTES_PER_WRITE / 16 } else { BYTES_PER_WRITE };
-        self.records >= RECORDS_PER_WRITE || self.bytes >= bytes_max
+        self.records >= RECORDS_PER_WRITE || self.touched.len() >= KEYS_PER_WRITE || self.bytes >= bytes_max
     }
 
     /// Prepares for a chunk that may follow a gap.

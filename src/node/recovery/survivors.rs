@@ -116,7 +116,7 @@ impl Survivors {
         let (mut nodes, mut locks, mut cluster) = (BTreeMap::new(), Vec::new(), None);
         let mut best: BTreeMap<GroupId, Best> = BTreeMap::new();
         let (mut condemned, mut unused, mut rolled_back) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let (mut committed, mut omitted) = (Vec::new(), Vec::new());
+        let (mut committed, mut omitted, mut cut_short) = (Vec::new(), Vec::new(), BTreeMap::new());
         for dir in dirs {
             let (node, its_cluster, journal) = look_at(disk, dir, &mut locks).await?;
             if *cluster.get_or_insert(its_cluster) != its_cluster {
@@ -133,6 +133,7 @@ impl Survivors {
             let recovered = Journal::look(disk, &journal, &mut damage).await?;
             // Passing over a damaged replica would lose what it alone has, unnamed.
             damage.into_iter().next().map_or(Ok(()), Err)?;
+            cut_short.extend(recovered.damaged.iter().map(|(group, damage)| (*group, damage.to_string())));
             if rollback::reason(disk, &journal).await?.is_some() {
                 rolled_back.insert(node);
             }
@@ -185,7 +186,7 @@ impl Survivors {
             states: BTreeMap::from([(GroupId::CATALOG, Base { term: best[&GroupId::CATALOG].term, ..end.base() })]),
             large_states: BTreeMap::new(),
             logs: BTreeMap::new(),
-            damage: BTreeMap::new(),
+            damage: cut_short,
             head: head(cluster, &nodes, &given_up),
             absent: Vec::new(),
             time: catalog.timestamp(),
@@ -319,7 +320,8 @@ impl SurvivingData {
             };
             self.logs.entry(partition.group).and_modify(|log| log.term = log.term.max(term));
             has_transactions |= is_transactional;
-            endings.insert((partition.topic, partition.number), ending);
+            let damage = self.damage.get(&partition.group).cloned();
+            endings.insert((partition.topic, partition.number), Ending { damage, ..ending });
         }
         let consumers =
             self.catalog.internal_group(TopicKind::Consumers).and_then(|group| self.catalog.partition(group));

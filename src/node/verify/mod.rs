@@ -180,7 +180,10 @@ impl VerifiedDir {
         let mut refused = Vec::new();
         let looked = Journal::look(disk, dir, &mut refused).await;
         let recovered = match looked {
-            Ok(recovered) => Some(recovered),
+            Ok(recovered) => {
+                refused.extend(recovered.damaged.values().cloned().map(JournalError::Corrupt));
+                Some(recovered)
+            }
             Err(error) if error.is_corruption() => {
                 refused.push(error);
                 None

@@ -5,7 +5,7 @@
 //! - Bytes are synced in the segment before a reference to them is written. If they cannot be written there, the journal takes the
 //!   whole entry.
 //! - Opening copies these bytes into the journal, so the segments can be truncated to the base as always. A Raft group whose bytes
-//!   are damaged keeps its references, and is reported at every start.
+//!   are damaged or unreadable keeps its references, and is reported at every start.
 
 use super::error::{Corruption, JournalError};
 use super::files::damage;
@@ -14,7 +14,7 @@ use super::reference::{is_reference, Reference};
 use super::{GroupWrite, Recovered, RecoveredGroup};
 use crate::disk::{Disk, DiskFile, Lane, OpenMode, Overwrite};
 use balsa_common::ids::GroupId;
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
 use raft::eraftpb::{Entry, EntryType};
 use std::io;
 use std::ops::Range;
@@ -58,8 +58,9 @@ impl GroupWrite {
 }
 
 /// Writes and syncs what these writes have in place, and replaces those entries with references. Consecutive writes to one segment
-/// share a sync.
-pub(super) async fn write(disk: &dyn Disk, journal_dir: &Path, writes: &mut [GroupWrite]) -> Result<(), JournalError> {
+/// share a sync. Returns the bytes that it wrote.
+pub(super) async fn write(disk: &dyn Disk, journal_dir: &Path, writes: &mut [GroupWrite]) -> Result<u64, JournalError> {
+    let mut written = 0;
     let mut pending = Vec::from_iter(writes.iter_mut().filter_map(|write| Some((write.in_place.take()?, write))));
     for run in pending.chunk_by_mut(|(one, _), (next, _)| one.path == next.path) {
         let path = run[0].0.path.clone();
@@ -73,9 +74,11 @@ pub(super) async fn write(disk: &dyn Disk, journal_dir: &Path, writes: &mut [Gro
                 overwrite.pieces.extend(place.ranges.iter().map(piece));
             }
         }
+        let bytes: u64 = overwrite.pieces.iter().map(|(_, piece)| piece.len() as u64).sum();
         if !disk.overwrite(&path, overwrite).await.map_err(JournalError::io("write and sync", &*path))? {
             continue;
         }
+        written += bytes;
         for (in_place, write) in run {
             for place in &in_place.places {
                 let at = write.position_of(place);
@@ -86,18 +89,14 @@ pub(super) async fn write(disk: &dyn Disk, journal_dir: &Path, writes: &mut [Gro
             }
         }
     }
-    Ok(())
+    Ok(written)
 }
 
 /// Replaces the references in what was recovered with whole entries, and returns the writes that do the same in the journal.
-pub(super) async fn resolve(
-    disk: &dyn Disk,
-    journal_dir: &Path,
-    recovered: &mut Recovered,
-) -> Result<Vec<GroupWrite>, JournalError> {
+pub(super) async fn resolve(disk: &dyn Disk, journal_dir: &Path, recovered: &mut Recovered) -> Vec<GroupWrite> {
     let referring = recovered.groups.iter_mut().filter(|(_, stored)| stored.entries.iter().any(is_reference));
     let reads = Vec::from_iter(referring.map(|(group, stored)| resolve_group(disk, journal_dir, *group, stored)));
-    let outcomes: Vec<_> = futures::stream::iter(reads).buffered(READ_AT_ONCE).try_collect().await?;
+    let outcomes: Vec<_> = futures::stream::iter(reads).buffered(READ_AT_ONCE).collect().await;
     let mut writes = Vec::new();
     for (group, outcome) in outcomes {
         match outcome {
@@ -105,7 +104,7 @@ pub(super) async fn resolve(
             Err(corruption) => drop(recovered.damaged.insert(group, corruption)),
         }
     }
-    Ok(writes)
+    writes
 }
 
 /// The entries that were references. After damage, `stored` keeps only the entries before it.
@@ -114,21 +113,20 @@ async fn resolve_group(
     journal_dir: &Path,
     group: GroupId,
     stored: &mut RecoveredGroup,
-) -> Result<(GroupId, Result<Vec<Entry>, Corruption>), JournalError> {
+) -> (GroupId, Result<Vec<Entry>, Corruption>) {
     let mut reader = Reader { disk, data_dir: data_dir(journal_dir), open: None };
     let mut resolved = Vec::new();
     for (at, entry) in stored.entries.iter_mut().enumerate().filter(|(_, entry)| is_reference(entry)) {
         match reader.resolve(entry).await {
             Ok(()) => resolved.push(entry.clone()),
-            Err(JournalError::Corrupt(corruption)) => {
+            Err(corruption) => {
                 stored.hard_state.commit = stored.hard_state.commit.min(entry.index - 1);
                 stored.entries.truncate(at);
-                return Ok((group, Err(Corruption { groups: [group].into(), ..corruption })));
+                return (group, Err(Corruption { groups: [group].into(), ..corruption }));
             }
-            Err(error) => return Err(error),
         }
     }
-    Ok((group, Ok(resolved)))
+    (group, Ok(resolved))
 }
 
 struct Reader<'a> {
@@ -139,22 +137,22 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    async fn resolve(&mut self, entry: &mut Entry) -> Result<(), JournalError> {
+    async fn resolve(&mut self, entry: &mut Entry) -> Result<(), Corruption> {
         let reference = Reference::decode(&entry.data).expect("replay has checked it");
         let path = self.data_dir.join(&reference.path);
-        let lost = |what| {
+        let lost = |what: &str| {
             let reason = format!("the WAL refers to it for entry {}, but {what}", entry.index);
-            JournalError::from(damage(path.clone(), reference.position, reason))
+            damage(path.clone(), reference.position, reason)
+        };
+        let unreadable = |error: io::Error| match error.kind() {
+            io::ErrorKind::NotFound => lost("the file is missing"),
+            _ => lost(&format!("it cannot be read: {error}")),
         };
         let file = match self.open.take() {
             Some((open, file)) if open == path => file,
-            _ => match self.disk.open(&path, OpenMode::ReadOnly, Lane::Bulk).await {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(lost("the file is missing")),
-                opened => opened.map_err(JournalError::io("open", &path))?,
-            },
+            _ => self.disk.open(&path, OpenMode::ReadOnly, Lane::Bulk).await.map_err(unreadable)?,
         };
-        let stored = file.read_at(reference.position, reference.data_len()).await;
-        let stored = stored.map_err(JournalError::io("read", &path))?;
+        let stored = file.read_at(reference.position, reference.data_len()).await.map_err(unreadable)?;
         entry.data = reference.resolve(&stored).ok_or_else(|| lost("the checksum does not match"))?;
         entry.set_entry_type(EntryType::EntryNormal);
         self.open = Some((path, file));

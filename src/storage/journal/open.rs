@@ -154,7 +154,7 @@ impl Journal {
     ) -> Result<(Journal, Recovered), JournalError> {
         let (reopened, copies_agree, cut) = read(&*disk, &dir, OpenMode::Existing).await?;
         let mut recovered = collect(&*disk, &dir, &reopened.replayed, Err).await?;
-        let inlined = in_place::resolve(&*disk, &dir, &mut recovered).await?;
+        let inlined = in_place::resolve(&*disk, &dir, &mut recovered).await;
         recovered.cut = cut;
         recovered.bytes_read = reopened.identity.files.iter().map(|entry| entry.bytes).sum();
         if copies_agree {
@@ -173,7 +173,7 @@ impl Journal {
     }
 
     /// What a journal would be opened with, read without changing anything. Of a group whose state is damaged, the
-    /// state is empty, and the damage is added to `damage`. So is that of [`Recovered::damaged`].
+    /// state is empty, and the damage is added to `damage`.
     ///
     /// # Errors
     /// As [`Journal::open`].
@@ -187,8 +187,7 @@ impl Journal {
             Ok(())
         };
         let mut recovered = collect(disk, dir, &reopened.replayed, note).await?;
-        in_place::resolve(disk, dir, &mut recovered).await?;
-        damage.extend(recovered.damaged.values().cloned().map(JournalError::Corrupt));
+        in_place::resolve(disk, dir, &mut recovered).await;
         Ok(Recovered { cut, ..recovered })
     }
 }

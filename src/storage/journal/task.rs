@@ -23,7 +23,6 @@ use balsa_common::ids::GroupId;
 use balsa_common::limits::IN_PLACE_WRITES_MAX;
 use balsa_common::metrics::Metrics;
 use futures::stream::{FuturesUnordered, StreamExt};
-use futures::FutureExt;
 use slog::{debug, Logger};
 use std::path::Path;
 use std::pin::pin;
@@ -169,9 +168,11 @@ impl SegmentWrites {
     fn begin(&mut self, waiting: &mut Queue) {
         while self.running.len() < IN_PLACE_WRITES_MAX {
             let Some(mut writes) = waiting.take_held() else { return };
-            let (disk, dir) = (self.disk.clone(), self.journal_dir.clone());
-            self.metrics.journal_bytes.add(writes.iter().map(GroupWrite::bytes_in_place).sum());
-            self.running.push(async move { in_place::write(&*disk, &dir, &mut writes).await.map(|()| writes) }.boxed());
+            let (disk, dir, metrics) = (self.disk.clone(), self.journal_dir.clone(), self.metrics.clone());
+            self.running.push(Box::pin(async move {
+                metrics.journal_bytes.add(in_place::write(&*disk, &dir, &mut writes).await?);
+                Ok(writes)
+            }));
         }
     }
 

@@ -107,6 +107,19 @@ fn a_segment_is_sealed_before_entries_that_never_commit() {
 }
 
 #[test]
+fn a_sealed_segment_is_not_repaired_while_the_journal_refers_to_it() {
+    let mut cluster = started(ONE_SEGMENT, Level::NEWEST);
+    let first = cluster[1].hosted().segments.active_base().next();
+    cluster.commit(&record('a', 1_000));
+    cluster[1].is_slow = true;
+    roll(&mut cluster, 1);
+    assert_eq!(cluster[1].files(".seg").len(), 2);
+    assert!(cluster[1].hosted().segments.repair(first).is_none());
+    cluster.release(1);
+    assert!(cluster[1].hosted().segments.repair(first).is_some());
+}
+
+#[test]
 fn a_replica_that_lost_an_entry_in_its_segment_stays_damaged_until_the_file_is_restored() {
     let mut cluster = started(ONE_SEGMENT, Level::NEWEST);
     let middle = cluster[1].hosted().segments.bytes() + 600;

@@ -49,6 +49,34 @@ async fn a_failed_sync_of_a_segment_stops_the_journal_even_for_lack_of_room() {
 }
 
 #[test]
+fn where_syncs_are_slow_an_entry_goes_in_place_only_if_it_is_worth_one() {
+    for (sync_ms, goes_in_place) in [(1, true), (100, false)] {
+        let mut queue = crate::journal::queue::Queue::new(1, 8_000);
+        queue.measured(0, std::time::Duration::from_millis(sync_ms));
+        queue.push(0, 1, vec![large(2)]);
+        assert_eq!(queue.take_held().is_some(), goes_in_place);
+        assert_eq!(queue.take().bytes >= 1_000, !goes_in_place);
+    }
+}
+
+#[test]
+fn a_segment_that_cannot_be_read_costs_only_its_own_raft_group_and_only_meanwhile() {
+    let (disk, mut journal) = with_groups(2);
+    now(disk.create_dir_all(Path::new("/groups"))).unwrap();
+    now(replace_file(&disk, Path::new(SEGMENT), Bytes::new())).unwrap();
+    commit(&mut journal, vec![large(2), append(2, 2, "beside it")]);
+    let (dir, disk) = (journal.dir.clone(), disk.restart());
+    let open = || now(Journal::open(Arc::new(disk.clone()), dir.clone(), JournalOptions::default())).unwrap().1;
+    let entries = |recovered: &Recovered| [1, 2].map(|group| recovered.groups[&GroupId(group)].entries.len());
+    let effect = FaultEffect::Fail(ErrorKind::Other);
+    disk.inject(Fault { kind: OperationKind::Read, path_contains: ".seg".into(), skip: 0, effect });
+    let struck = open();
+    assert_eq!((Vec::from_iter(struck.damaged.keys()), entries(&struck)), (vec![&GroupId(1)], [0, 1]));
+    let healed = open();
+    assert_eq!((healed.damaged.len(), entries(&healed)), (0, [1, 1]));
+}
+
+#[test]
 fn entries_in_place_count_in_full_towards_the_cap_but_are_not_restated() {
     let (disk, mut journal) = with_groups(1);
     now(disk.create_dir_all(Path::new("/groups"))).unwrap();
