@@ -1,6 +1,7 @@
 //! Discovery requests: API versions, brokers, topics, leaders and the coordinator.
 
 use super::apis::{Api, SERVED};
+use super::codec::distinct;
 use super::connection::Header;
 use super::errors::{
     self, code_of, Refusal, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE, NONE, UNSUPPORTED_VERSION,
@@ -89,6 +90,7 @@ impl Handlers {
                 topics.into_iter().map(|topic| self.to_metadata(topic)).collect()
             }
             (false, Some(topics)) => {
+                let topics = distinct(topics, |topic| self.name_asked(topic).ok_or(topic.topic_id));
                 each_topic(topics, |topic| self.metadata_of(header, topic, request.allow_auto_topic_creation)).await
             }
         };
@@ -119,12 +121,15 @@ impl Handlers {
         }
     }
 
-    async fn metadata_of(&self, header: &Header, asked: MetadataRequestTopic, may_create: bool) -> MetadataTopic {
+    fn name_asked(&self, asked: &MetadataRequestTopic) -> Option<String> {
         // Java's consumer sends an empty name with an id, and stops updating its metadata if an error has a null name.
         let is_by_id = asked.topic_id != [0; 16];
         let name = asked.name.clone().filter(|name| !(is_by_id && name.is_empty()));
-        let name = name.or_else(|| self.service.topics().topic_named(asked.topic_id));
-        let Some(name) = name else {
+        name.or_else(|| self.service.topics().topic_named(asked.topic_id))
+    }
+
+    async fn metadata_of(&self, header: &Header, asked: MetadataRequestTopic, may_create: bool) -> MetadataTopic {
+        let Some(name) = self.name_asked(&asked) else {
             let (error_code, topic_id) = (errors::UNKNOWN_TOPIC_ID, asked.topic_id);
             return MetadataTopic { error_code, topic_id, name: asked.name, ..MetadataTopic::default() };
         };

@@ -8,9 +8,13 @@
 //! Byte fields are not copied: they are slices of the request, or are written directly to the connection.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::collections::BTreeSet;
 
 /// Elements that all lists of a request may have together: in memory each takes far more than its bytes.
 const ELEMENTS_MAX: usize = 100_000;
+/// The bytes that a request would have if each element repeated the strings of the structures around it. Handlers do copy a
+/// topic's name for each partition.
+const REPEATED_BYTES_MAX: usize = 64 << 20;
 
 /// A request can't be read: its connection ends.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -23,16 +27,26 @@ pub struct Reader {
     version: i16,
     is_flexible: bool,
     elements_left: usize,
+    repeated_bytes_left: usize,
+    /// Of the structures that are being read.
+    string_bytes: usize,
 }
 
 impl Reader {
     pub fn new(message: Bytes, version: i16, is_flexible: bool) -> Reader {
-        Reader { rest: message, version, is_flexible, elements_left: ELEMENTS_MAX }
+        Reader {
+            rest: message,
+            version,
+            is_flexible,
+            elements_left: ELEMENTS_MAX,
+            repeated_bytes_left: REPEATED_BYTES_MAX,
+            string_bytes: 0,
+        }
     }
 
     /// For a response, which may list all partitions of a large cluster.
     pub(crate) fn with_long_lists(self) -> Reader {
-        Reader { elements_left: 100 * ELEMENTS_MAX, ..self }
+        Reader { elements_left: 100 * ELEMENTS_MAX, repeated_bytes_left: usize::MAX, ..self }
     }
 
     pub fn version(&self) -> i16 {
@@ -142,6 +156,13 @@ impl Writer {
     }
 }
 
+/// The first item with each key. A request that repeats a name would otherwise multiply that name's answer.
+pub(crate) fn distinct<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(key(item)));
+    items
+}
+
 /// A field of a message.
 pub trait Field: Sized {
     fn read(from: &mut Reader) -> Result<Self, Malformed>;
@@ -191,6 +212,7 @@ impl Field for Option<String> {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
         let Some(len) = from.len::<true>()? else { return Ok(None) };
         let text = String::from_utf8(from.take(len)?.into());
+        from.string_bytes += len;
         text.map(Some).map_err(|_| Malformed("a string is not valid UTF-8"))
     }
 
@@ -254,9 +276,13 @@ impl<T: Field> Field for Option<Vec<T>> {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
         let Some(len) = from.len::<false>()? else { return Ok(None) };
         from.elements_left = from.elements_left.checked_sub(len).ok_or(Malformed("it has too many elements"))?;
+        let around = from.string_bytes;
+        let left = from.repeated_bytes_left.checked_sub(len.saturating_mul(around));
+        from.repeated_bytes_left = left.ok_or(Malformed("it has too many elements for the length of its names"))?;
         let mut list = Vec::new();
         for _ in 0..len {
             list.push(T::read(from)?);
+            from.string_bytes = around;
         }
         Ok(Some(list))
     }
@@ -275,5 +301,22 @@ impl<T: Field> Field for Vec<T> {
     fn write(&self, into: &mut Writer) {
         into.len::<false>(Some(self.len()));
         self.iter().for_each(|element| element.write(into));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::messages::OffsetFetchTopic;
+
+    #[test]
+    fn a_name_counts_for_each_element_below_it_and_not_for_those_beside_it() {
+        for (topics, partitions, is_read) in [(1, 2_000, true), (1, 3_000, false), (100, 20, true), (100, 30, false)] {
+            let topic = OffsetFetchTopic { name: "t".repeat(30_000).into(), partition_indexes: vec![0; partitions] };
+            let mut writer = Writer::new(1, false);
+            vec![topic; topics].write(&mut writer);
+            let mut reader = Reader::new(writer.finish().concat().into(), 1, false);
+            assert_eq!(Vec::<OffsetFetchTopic>::read(&mut reader).is_ok(), is_read, "{topics} of {partitions}");
+        }
     }
 }

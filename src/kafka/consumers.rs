@@ -1,5 +1,6 @@
 //! Consumer groups and their committed offsets.
 
+use super::codec::distinct;
 use super::connection::Header;
 use super::errors::{self, code_of_commit, code_of_group, code_of_offset_fetch, NONE};
 use super::messages::*;
@@ -265,7 +266,7 @@ impl Handlers {
         request: DescribeGroupsRequest,
     ) -> DescribeGroupsResponse {
         let mut groups = Vec::new();
-        for group_id in request.groups {
+        for group_id in distinct(request.groups, String::clone) {
             groups.push(match self.service.consumer_groups().consumer_group(stored_name(&group_id)).await {
                 Ok(Some(group)) if !group.is_share => {
                     let authorized_operations =

@@ -1,5 +1,6 @@
 //! The requests that the coordinator of a share group answers (KIP-932): members and start offsets.
 
+use super::codec::distinct;
 use super::connection::Header;
 use super::consumers::partition;
 use super::errors::{self, code_of_group, to_fields, to_refusal};
@@ -52,7 +53,7 @@ impl Handlers {
         request: ShareGroupDescribeRequest,
     ) -> ShareGroupDescribeResponse {
         let (mut groups, is_asked) = (Vec::new(), request.include_authorized_operations);
-        for group_id in request.group_ids {
+        for group_id in distinct(request.group_ids, String::clone) {
             groups.push(match self.service.consumer_groups().describe_share_group(&group_id).await {
                 Ok(group) => DescribedShareGroup {
                     authorized_operations: self.authorized_operations(is_asked, Kind::Group, &group_id),

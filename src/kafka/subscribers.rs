@@ -1,5 +1,6 @@
 //! The requests of `group.protocol=consumer` (KIP-848).
 
+use super::codec::distinct;
 use super::connection::Header;
 use super::consumers::partition;
 use super::errors::code_of_group;
@@ -74,7 +75,7 @@ impl Handlers {
         request: ConsumerGroupDescribeRequest,
     ) -> ConsumerGroupDescribeResponse {
         let mut groups = Vec::new();
-        for group_id in request.group_ids {
+        for group_id in distinct(request.group_ids, String::clone) {
             groups.push(match self.service.consumer_groups().describe_subscribers(&group_id).await {
                 Ok(group) => DescribedConsumerGroup {
                     authorized_operations: self.authorized_operations(

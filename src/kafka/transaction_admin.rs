@@ -1,5 +1,6 @@
 //! Lists, describes and aborts transactions, for `kafka-transactions` and for Flink's recovery.
 
+use super::codec::distinct;
 use super::connection::Header;
 use super::errors::*;
 use super::messages::*;
@@ -80,7 +81,7 @@ impl Handlers {
         request: DescribeTransactionsRequest,
     ) -> DescribeTransactionsResponse {
         let mut transaction_states = Vec::new();
-        for transactional_id in request.transactional_ids {
+        for transactional_id in distinct(request.transactional_ids, String::clone) {
             let found = self.service.transactions().describe(&transactional_id).await;
             let failed = |error_code| DescribedTransaction { error_code, transactional_id, ..Default::default() };
             transaction_states.push(match found.map_err(|error| code_of_transaction(&error)) {

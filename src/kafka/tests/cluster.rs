@@ -81,6 +81,7 @@ async fn metadata_names_all_nodes_and_each_partitions_leader_and_replicas() {
     };
     let mut client = Client::of(&node);
     assert_eq!(client.ask(metadata(&["t"])).await, expected);
+    assert_eq!(client.ask(metadata(&["t"; 100])).await, expected, "a repeated topic is described once");
 
     let broker =
         |broker_id| ClusterBroker { broker_id, host: format!("127.0.0.{broker_id}"), port: 1, ..Default::default() };

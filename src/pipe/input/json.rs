@@ -13,8 +13,10 @@ use bytes::{Buf, BytesMut};
 use memchr::memchr3;
 use std::borrow::Cow;
 
-/// The longest text of one record: escaped, a byte of it may take six.
-const RECORD_TEXT_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
+/// The longest text of one record, if each escape counts as one byte. It leaves room for base64.
+const RECORD_TEXT_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
+/// By how much `\u0000` is longer than its byte.
+const ESCAPE_EXTRA_BYTES_MAX: usize = 5;
 
 const SHAPE: &str = r#"a record is {"key":"k","value":"v"}"#;
 
@@ -70,6 +72,7 @@ struct Open {
     at: At,
     depth: u32,
     in_text: bool,
+    escapes: usize,
 }
 
 impl Json {
@@ -124,7 +127,8 @@ impl Json {
         self.looked -= done;
         if let Some(open) = &mut self.open {
             open.start = 0;
-            if ended || rest.len() > RECORD_TEXT_BYTES_MAX {
+            let escaped_bytes = ESCAPE_EXTRA_BYTES_MAX * open.escapes.min(BATCH_BYTES_MAX);
+            if ended || rest.len() > RECORD_TEXT_BYTES_MAX + escaped_bytes {
                 return Err(match self.objects {
                     Some(_) => unfinished::<Members<'_>>(rest, open.at, ended),
                     None => unfinished::<JsonRecord<'_>>(rest, open.at, ended),
@@ -145,7 +149,7 @@ impl Json {
             (b' ' | b'\t' | b'\r' | b'\n', _) => None,
             (b'{', List::BehindRecord(_)) => Some("a comma is missing before this record".to_string()),
             (b'{', _) => {
-                self.open = Some(Open { start: self.looked, at, depth: 0, in_text: false });
+                self.open = Some(Open { start: self.looked, at, depth: 0, in_text: false, escapes: 0 });
                 return Ok(());
             }
             (b'[', List::Outside) => {
@@ -264,7 +268,10 @@ impl Open {
                     (*looked, *column) = (*looked + skipped, *column + skipped as u64);
                     return false;
                 }
-                (true, Some(b'\\')) => step += 1,
+                (true, Some(b'\\')) => {
+                    step += 1;
+                    self.escapes += 1;
+                }
                 (_, Some(b'"')) => self.in_text = !self.in_text,
                 (false, Some(b'{' | b'[')) => self.depth += 1,
                 (false, Some(b'}' | b']')) => self.depth -= 1,

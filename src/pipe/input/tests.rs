@@ -488,9 +488,9 @@ fn a_record_is_taken_at_each_limit_and_refused_beyond_it() {
     check(json(), 100_000, &headers, "100001 headers");
     check(json(), i64::MAX as usize, &|time| format!(r#"{{"value":null,"timestamp":{time}}}"#), "is not a time");
 
-    let endless = format!(r#"{{"value":"{}"#, x(129 << 20));
+    let endless = format!(r#"{{"value":"{}"#, x(33 << 20));
     let refused = read(&json(), endless.as_bytes(), usize::MAX).unwrap_err();
-    assert!(refused.to_string().contains("is longer than 134217728 bytes"), "{refused}");
+    assert!(refused.to_string().contains("is longer than 33554432 bytes"), "{refused}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! ```
 
 use super::subscribers::TopicShare;
+use balsa_common::limits::TOPIC_NAME_BYTES_MAX;
 use balsa_state::consumers::Generation;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
@@ -58,7 +59,9 @@ fn put_name(into: &mut BytesMut, name: &str) {
 }
 
 fn read_name(from: &mut impl Buf) -> Option<String> {
-    let len = usize::try_from(from.try_get_i16().ok()?).ok().filter(|len| *len <= from.remaining())?;
+    let len = usize::try_from(from.try_get_i16().ok()?)
+        .ok()
+        .filter(|len| *len <= from.remaining().min(TOPIC_NAME_BYTES_MAX))?;
     String::from_utf8(from.copy_to_bytes(len).into()).ok()
 }
 
@@ -85,5 +88,16 @@ mod tests {
         assert_eq!(assigned(&assignment.slice(..20)), []);
         assert_eq!(assigned(&Bytes::from_static(b"something else")), []);
         assert_eq!(assigned(&Bytes::new()), []);
+    }
+
+    #[test]
+    fn a_name_that_no_topic_can_have_is_not_copied_for_each_partition() {
+        for (len, partitions) in [(TOPIC_NAME_BYTES_MAX, 1), (TOPIC_NAME_BYTES_MAX + 1, 0)] {
+            let assignment = encode(&["t".repeat(len)], |into, name| {
+                put_name(into, name);
+                into.put_slice(&[0, 0, 0, 1, 0, 0, 0, 7]);
+            });
+            assert_eq!(assigned(&assignment).len(), partitions);
+        }
     }
 }
