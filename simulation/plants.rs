@@ -1704,6 +1704,20 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::KEEPS_SERVING,
     },
     Plant {
+        name: "cut-link-not-relayed",
+        what: "two nodes that do not reach each other use no third one",
+        incident: "Balsa 0.6.0: two cut links among four nodes stopped all transactions",
+        worlds: WHOLE,
+        found_by: rule::KEEPS_SERVING,
+    },
+    Plant {
+        name: "slow-node-hides-the-next",
+        what: "a node compares its disk with one that is known to be slow",
+        incident: "Balsa 0.6.0: a second slow node kept leading for 24 s",
+        worlds: WHOLE,
+        found_by: rule::KEEPS_SERVING,
+    },
+    Plant {
         name: "slow-node-keeps-leading",
         what: "a slow node is named, but keeps its leaders",
         incident: "Balsa 0.5.0: one slow disk made appends take 1,800 ms",

@@ -111,6 +111,9 @@ pub struct ClusterStatus {
     pub problems: Vec<String>,
     /// The node that answered.
     pub answered_by: NodeId,
+    /// The pairs of running nodes whose link is cut.
+    #[doc(hidden)]
+    pub cut_links: Vec<[NodeId; 2]>,
 }
 
 impl ClusterStatus {
@@ -123,7 +126,15 @@ impl ClusterStatus {
         revision: Revision,
         answered_by: NodeId,
     ) -> ClusterStatus {
-        ClusterStatus { cluster_id, nodes, partitions, revision, problems: Vec::new(), answered_by }
+        ClusterStatus {
+            cluster_id,
+            nodes,
+            partitions,
+            revision,
+            problems: Vec::new(),
+            answered_by,
+            cut_links: Vec::new(),
+        }
     }
 }
 
@@ -223,7 +234,9 @@ impl PartitionStatus {
 
 impl From<wire::StatusResponse> for ClusterStatus {
     fn from(status: wire::StatusResponse) -> ClusterStatus {
+        let cuts = status.problem_details.iter().filter(|problem| problem.kind == "link_cut");
         ClusterStatus {
+            cut_links: cuts.filter_map(|cut| Some([cut.node?, cut.peer?].map(NodeId))).collect(),
             cluster_id: status.cluster_id,
             nodes: status.nodes.into_iter().map(NodeStatus::from).collect(),
             partitions: status.partitions.into_iter().map(PartitionStatus::from).collect(),

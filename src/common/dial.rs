@@ -85,6 +85,7 @@ pub async fn stream(address: &str, limit: Duration, tls: Option<&Connector>) -> 
 #[cfg(not(madsim))]
 mod real {
     use crate::isolation::Socket;
+    use crate::relay;
     use crate::resolver::Resolver;
     use crate::tls::{Connector, Plain};
     use futures::future::BoxFuture;
@@ -93,6 +94,7 @@ mod real {
     use std::io::ErrorKind;
     use std::task::{Context, Poll};
     use std::time::Duration;
+    use tokio::io::AsyncWriteExt;
     use tokio_rustls::client::TlsStream;
     use tokio_util::either::Either;
     use tonic::codegen::http::Uri;
@@ -125,6 +127,21 @@ mod real {
 
     /// `limit` is divided among the addresses that the name has.
     pub(super) async fn dial_with(
+        tcp: TcpConnector,
+        server: Uri,
+        limit: Option<Duration>,
+        tls: Option<&Connector>,
+        protocol: Option<&[u8]>,
+    ) -> Result<Stream, StdError> {
+        let relayed_to = server.authority().and_then(|authority| relay::target(authority.as_str()));
+        let mut stream = dial_host(tcp, server, limit, tls, protocol).await?;
+        if let Some(node) = relayed_to {
+            stream.write_all(&relay::preamble(node)).await?;
+        }
+        Ok(stream)
+    }
+
+    async fn dial_host(
         mut tcp: TcpConnector,
         server: Uri,
         limit: Option<Duration>,

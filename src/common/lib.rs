@@ -26,6 +26,7 @@ pub mod moment;
 pub mod probe;
 pub mod quotas;
 pub mod random;
+pub mod relay;
 #[cfg(not(madsim))]
 mod resolver;
 pub mod results;

@@ -3,8 +3,6 @@
 //! Every message and tick reads this, and on a node with thousands of groups most reads miss the CPU cache. So all data
 //! about a member is kept together, and Raft's own tables are not consulted.
 
-use balsa_peers::health::Rank;
-
 /// The link to a member's node.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Link {
@@ -21,8 +19,6 @@ pub(super) struct Contact {
     /// Its replica.
     pub(super) id: u64,
     pub(super) link: Link,
-    /// Its node's, as of the last time that this replica looked for a successor.
-    pub(super) rank: Rank,
     /// When it was last heard; followers listen to their leader alone.
     pub(super) heard: Option<u64>,
     /// When the last append or heartbeat left for it; only while leading, as all below.

@@ -7,9 +7,9 @@ use super::effects::ProposeError;
 use super::machine::StateMachine;
 use super::replica::Replica;
 use balsa_common::ids::{LogIndex, NodeId, ReplicaId, Term};
+use balsa_peers::health::LeaderWanted;
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, SnapshotStatus, StateRole, INVALID_ID};
-use std::cmp::Reverse;
 
 impl<S: StateMachine> Replica<S> {
     /// Hands leadership to the voter on node `to`. Commands are refused until it is done, or an election timeout has
@@ -96,6 +96,10 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    pub(super) fn may_lead(&self) -> bool {
+        self.may_lead
+    }
+
     /// Sets whether this replica may lead. If not, it transfers leadership, steps down after an election timeout at the
     /// latest, and neither campaigns nor accepts a transfer. It keeps voting and replicating.
     pub fn set_may_lead(&mut self, may_lead: bool) {
@@ -172,15 +176,19 @@ impl<S: StateMachine> Replica<S> {
         self.best_successor_but(|_| false)
     }
 
-    /// The healthiest voter that keeps up, then the furthest, of those heard lately if there are any, without the ones that leave.
+    /// The best of the voters that can take over soonest, without the ones that leave.
     pub(super) fn best_successor_but(&self, leaves: impl Fn(&ReplicaId) -> bool) -> Option<ReplicaId> {
-        let prs = self.raw_node.raft.prs();
-        let rank = |id: ReplicaId| (!self.is_level(id), self.contacts.get(id.0).map(|contact| contact.rank));
-        let others = self.voters().into_iter().filter(|id| *id != self.options.id && !leaves(id));
-        others
-            .filter_map(|id| Some((id, prs.get(id.0)?)))
-            .max_by_key(|(id, progress)| (self.is_heard(*id), Reverse(rank(*id)), progress.matched, Reverse(*id)))
-            .map(|(id, _)| id)
+        let readiness = |id: &ReplicaId| {
+            let matched = self.raw_node.raft.prs().get(id.0)?.matched;
+            Some((self.is_heard(*id), if self.is_level(*id) { u64::MAX } else { matched }))
+        };
+        let mut others = self.voters();
+        others.retain(|id| *id != self.options.id && !leaves(id));
+        let best = others.iter().filter_map(readiness).max()?;
+        others.retain(|id| readiness(id) == Some(best));
+        let wanted = LeaderWanted::instead_of_this_node(self.options.group);
+        let node = self.health.clone().unwrap_or_default().best_leader(wanted, others.iter().map(|id| id.node()))?;
+        others.into_iter().find(|id| id.node() == node)
     }
 
     pub(super) fn tick_leader(&mut self) {

@@ -10,7 +10,6 @@ use super::inbound::StepRejection;
 use super::machine::StateMachine;
 use super::replica::Replica;
 use balsa_common::ids::{NodeId, ReplicaId};
-use balsa_peers::health::HealthTable;
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole, INVALID_ID};
 
@@ -27,10 +26,6 @@ const COORDINATION_LAG_MS_MAX: u64 = 4_000;
 impl<S: StateMachine> Replica<S> {
     pub(super) fn set_links(&mut self, link_to: impl Fn(NodeId) -> Link) {
         self.contacts.iter_mut().for_each(|contact| contact.link = link_to(ReplicaId(contact.id).node()));
-    }
-
-    pub(super) fn rank_contacts(&mut self, health: &HealthTable) {
-        self.contacts.iter_mut().for_each(|contact| contact.rank = health.rank(ReplicaId(contact.id).node()));
     }
 
     /// Allows for writes that take this long on a majority. An election needs two of them in a row, and a margin.

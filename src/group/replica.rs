@@ -26,6 +26,7 @@ use super::terms::TermRuns;
 use balsa_common::ids::{Digest, LogIndex, ReplicaId, Term, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::limits::{COMMAND_BYTES_MAX, PROPOSALS_WAITING_MAX, READS_WAITING_MAX};
+use balsa_peers::health::HealthTable;
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::RecoveredGroup;
 use bytes::Bytes;
@@ -33,6 +34,7 @@ use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot}
 use raft::{RawNode, StateRole, INVALID_ID};
 use slog::{Drain, Logger};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// A snapshot on its way through Raft, with its state machine restored already: it must not fail once Raft took it.
 pub(super) struct Incoming<S> {
@@ -93,6 +95,8 @@ pub struct Replica<S: StateMachine> {
     /// The highest commit that an append has told of.
     pub(super) told_commit: u64,
     pub(super) contacts: Contacts,
+    /// As of the last time that it had to stop leading.
+    pub(super) health: Option<Arc<HealthTable>>,
     pub(super) may_lead: bool,
     /// Its state is wrong. Invariant: it may not lead then.
     pub(super) never_leads: bool,
@@ -208,6 +212,7 @@ impl<S: StateMachine> Replica<S> {
             durable_commit: hard_state.commit,
             told_commit: hard_state.commit,
             contacts: Contacts::default(),
+            health: None,
             may_lead: true,
             never_leads: false,
             step_down_at: None,
@@ -502,10 +507,6 @@ impl<S: StateMachine> Replica<S> {
     /// Whether a member was heard within an election timeout.
     pub(super) fn is_heard(&self, id: ReplicaId) -> bool {
         self.silent_ticks(id.0).is_some_and(|ticks| ticks <= self.options.election_ticks as u64)
-    }
-
-    pub(super) fn may_lead(&self) -> bool {
-        self.may_lead
     }
 
     pub(super) fn leader_id(&self) -> Option<ReplicaId> {

@@ -494,7 +494,10 @@ impl<S: StateMachine> Replica<S> {
         if !self.is_leader() || votes(&conf.voters) || votes(&conf.voters_outgoing) {
             return;
         }
-        if let Some(successor) = self.best_successor() {
+        // It gets no further entries, so only the furthest can win.
+        let matched = |id: &ReplicaId| self.raw_node.raft.prs().get(id.0).map(|progress| progress.matched);
+        let furthest = self.voters().iter().filter_map(matched).max();
+        if let Some(successor) = self.best_successor_but(|id| matched(id) < furthest) {
             self.raw_node.raft.send_timeout_now(successor.0);
         }
         self.step_down();

@@ -11,13 +11,16 @@ use super::stream::Stream;
 use super::trials::{Connection, Connections};
 use super::unreadable::Unreadable;
 use balsa_common::isolation::Socket;
+use balsa_common::relay;
 use balsa_common::tls::{why_broken, Plain};
 use balsa_kafka::Kafka;
 use balsa_server::arrival::Port;
+use balsa_server::rpc::Entrance;
 use balsa_server::tls::{Tls, TlsMode};
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -37,6 +40,7 @@ pub(super) struct Dispatcher {
     /// Receives plaintext HTTP connections when TLS is required, to send them an error.
     pub refused: mpsc::Sender<Accepted>,
     pub kafka: Kafka,
+    pub entrance: Entrance,
     pub unreadable: Arc<Unreadable>,
 }
 
@@ -98,6 +102,13 @@ impl Dispatcher {
                 connection.accept();
                 let arrival = connection.arrival();
                 self.kafka.serve(connection, arrival).await
+            }
+            Some(relay::FIRST_BYTE) if self.port == Port::Nodes => {
+                let mut preamble = relay::Preamble::default();
+                connection.read_exact(&mut preamble).await?;
+                connection.accept();
+                super::relay::serve(&self.entrance, relay::named_by(preamble), connection).await;
+                Ok(())
             }
             Some(_) => {
                 let connection = HttpConnection::new(connection, self.unreadable.clone());

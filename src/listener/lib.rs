@@ -1,5 +1,5 @@
 //! Accepts connections and dispatches them to the protocols. The client port serves gRPC, HTTP and Kafka. The peer port
-//! serves the peer links, and forwarded gRPC and Kafka requests.
+//! serves the peer links and forwarded gRPC and Kafka requests, and relays connections for other nodes.
 //!
 //! `capacity` limits the number of connections, and `trials` their lifetimes. `first_byte` detects the protocol and TLS.
 //! `authority` corrects a header that some gRPC clients get wrong. Each protocol builds its own responses. `named` adds
@@ -21,6 +21,7 @@ mod http_connection;
 mod named;
 #[cfg(not(madsim))]
 mod refusal;
+mod relay;
 #[cfg(not(madsim))]
 mod resets;
 #[cfg(not(madsim))]

@@ -76,7 +76,8 @@ pub(super) async fn serve(
     let unauthenticated = connections.unauthenticated.clone();
     let acceptor =
         Acceptor::new(listener, port, named, client_ports, entrance.connections().clone(), unauthenticated.clone());
-    let dispatcher = Dispatcher { port, connections, tls: tls.clone(), refused, kafka, unreadable };
+    let dispatcher =
+        Dispatcher { port, connections, tls: tls.clone(), refused, kafka, entrance: entrance.clone(), unreadable };
     let server = Server::builder()
         .accept_http1(port == Port::Clients)
         .max_concurrent_streams(CONNECTION_STREAMS_MAX)

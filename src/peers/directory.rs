@@ -12,6 +12,7 @@ use super::{PeerAddress, PeerStatus};
 use balsa_common::ids::{GroupId, Incarnation, NodeId, Revision};
 use balsa_common::level::Level;
 use balsa_common::limits;
+use balsa_common::relay;
 use balsa_common::watch;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -271,6 +272,11 @@ impl Peer {
     /// Whether the link stands.
     pub fn is_up(&self) -> bool {
         self.up.borrow().is_some()
+    }
+
+    /// Where the link stands, unless it goes through a relay.
+    pub fn direct_address(&self) -> Option<Arc<str>> {
+        self.up.borrow().clone().filter(|address| relay::target(address).is_none())
     }
 
     /// Whether it is in the catalog, and neither responds nor refuses connections.

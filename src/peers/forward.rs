@@ -121,6 +121,26 @@ pub(super) fn spawn(shared: Arc<Shared>, peer: Arc<Peer>, calls: mpsc::Unbounded
     });
 }
 
+/// The two directions of a forwarding stream.
+type Opened = (mpsc::Sender<wire::ForwardFrame>, Streaming<wire::ForwardReply>);
+
+/// Connects and greets.
+pub(super) async fn open(shared: &Shared, peer: &Peer, address: &str, hello: wire::Hello) -> Result<Opened, String> {
+    let incarnation = peer.known.borrow().incarnation().ok_or("the peer left the cluster")?;
+    let mut client = connect(address, shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
+    let (frames, outgoing) = mpsc::channel(1);
+    frames.try_send(wire::ForwardFrame { frame: Some(Frame::Hello(hello)) }).expect("the channel is new");
+    let refused = |status: tonic::Status| status.message().to_owned();
+    let mut replies = client.forward(ReceiverStream::new(outgoing)).await.map_err(refused)?.into_inner();
+    let hello = match replies.message().await.map_err(refused)?.and_then(|reply| reply.reply) {
+        Some(Reply::Hello(hello)) => Some(hello),
+        _ => None,
+    };
+    let as_of = shared.directory.revision();
+    check_answerer(&shared.me, hello, peer.node, incarnation, as_of).map_err(|error| error.to_string())?;
+    Ok((frames, replies))
+}
+
 struct Lane {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
@@ -167,24 +187,9 @@ impl Lane {
         }
     }
 
-    /// Connects and greets.
-    async fn open(&mut self) -> Result<(mpsc::Sender<wire::ForwardFrame>, Streaming<wire::ForwardReply>), String> {
+    async fn open(&mut self) -> Result<Opened, String> {
         let address = self.up.borrow_and_update().clone().ok_or("the peer connection is down")?;
-        let incarnation = self.peer.known.borrow().incarnation().ok_or("the peer left the cluster")?;
-        let mut client =
-            connect(&address, self.shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
-        let (frames, outgoing) = mpsc::channel(1);
-        let hello = self.shared.hello(self.node);
-        frames.try_send(wire::ForwardFrame { frame: Some(Frame::Hello(hello)) }).expect("the channel is new");
-        let refused = |status: tonic::Status| status.message().to_owned();
-        let mut replies = client.forward(ReceiverStream::new(outgoing)).await.map_err(refused)?.into_inner();
-        let hello = match replies.message().await.map_err(refused)?.and_then(|reply| reply.reply) {
-            Some(Reply::Hello(hello)) => Some(hello),
-            _ => None,
-        };
-        let as_of = self.shared.directory.revision();
-        check_answerer(&self.shared.me, hello, self.node, incarnation, as_of).map_err(|error| error.to_string())?;
-        Ok((frames, replies))
+        open(&self.shared, &self.peer, &address, self.shared.hello(self.node)).await
     }
 
     /// Asks and takes answers until the lane breaks; says why it did.
@@ -232,6 +237,10 @@ impl Lane {
                         self.next_requests(&mut number, asked)
                     };
                     permit.send(wire::ForwardFrame { frame: Some(Frame::Requests(requests)) });
+                }
+                // While the link stays up, a new address means that it has left a relay.
+                _ = self.up.changed(), if asked.is_empty() && self.waiting.is_empty() && self.calls.is_empty() => {
+                    return "the peer has a new address".to_owned();
                 }
                 count = self.calls.recv_many(&mut calls, CALLS_AT_A_TIME) => {
                     if count == 0 {

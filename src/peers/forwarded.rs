@@ -75,9 +75,11 @@ pub(super) async fn accept(
         Some(Frame::Hello(hello)) => Some(hello),
         _ => None,
     };
+    let is_padded = hello.as_ref().is_some_and(|hello| !hello.padding.is_empty());
     let node = caller(&shared, hello)?.0.node;
     drop(greeting);
-    let hello = wire::ForwardReply { reply: Some(Reply::Hello(shared.hello(node))) };
+    let hello = if is_padded { shared.padded_hello(node) } else { shared.hello(node) };
+    let hello = wire::ForwardReply { reply: Some(Reply::Hello(hello)) };
     let (answers, outgoing) = mpsc::unbounded_channel();
     let (ended, end) = watch::channel(false);
     let stage = shared.stage.clone();

@@ -38,6 +38,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
+mod detour;
 mod directory;
 mod dismissal;
 mod events;

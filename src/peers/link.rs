@@ -4,7 +4,7 @@
 //! When a working connection breaks, the task reconnects once immediately. If that fails, it reports the peer as lost,
 //! drops the peer's queued messages, and retries with a growing backoff, which an incoming connection from the peer
 //! cuts short. A peer may have moved, so each attempt tries all known addresses, starting with the last one that
-//! worked; the handshake shows whether it reached the right node.
+//! worked; the handshake shows whether it reached the right node. Last come the addresses of a [`detour`].
 //!
 //! A killed process resets its sockets and refuses connections, so its loss is detected within milliseconds. A dead
 //! connection that stays open is detected by timeout: if batches are unacknowledged for [`SILENCE_LOST`] the peer is
@@ -14,6 +14,7 @@
 //!
 //! The link never retries messages. Those in flight when a stream breaks are lost, and Raft resends them.
 
+use super::detour;
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_answerer, HandshakeError};
 use super::outbox::{is_small_append, weight_of, Outbox, Outgoing};
@@ -26,6 +27,7 @@ use balsa_common::backoff::Backoff;
 use balsa_common::ids::Incarnation;
 use balsa_common::level::Level;
 use balsa_common::random::Random;
+use balsa_common::relay;
 use balsa_common::telemetry::chain;
 use balsa_common::watch;
 use slog::{debug, info, warn};
@@ -133,6 +135,8 @@ enum End {
     Broken(String),
     /// The peer is not, or not there, what it was when we connected.
     Changed,
+    /// It goes through a relay, which is no longer needed.
+    DirectPathWorks,
     Stopping,
 }
 
@@ -165,6 +169,12 @@ impl Link {
             match attempted {
                 Ok(connection) => match self.carry(connection).await {
                     End::Stopping => return,
+                    End::DirectPathWorks => {
+                        info!(self.shared.log, "a cut link works again"; "peer" => %self.peer.node);
+                        self.good = None;
+                        self.outbox.restart_parts();
+                        continue; // the peer stays up, or the requests that were forwarded to it would fail
+                    }
                     End::Changed => {
                         debug!(self.shared.log, "the peer's entry in the cluster metadata changed"; "peer" => %self.peer.node)
                     }
@@ -219,7 +229,9 @@ impl Link {
     /// One attempt to connect and greet, at one address after the other. The first that fails tells that the peer is
     /// lost.
     async fn attempt(&mut self, target: &Whereabouts) -> Result<Connection, Vec<ConnectError>> {
+        let detours = detour::addresses(&self.shared, self.peer.node);
         let mut addresses = target.addresses();
+        addresses.extend(detours.iter().map(String::as_str));
         addresses.sort_by_key(|address| self.good.as_deref() != Some(*address));
         let incarnation = target.incarnation().flatten();
         let mut errors = Vec::new();
@@ -292,6 +304,9 @@ impl Link {
         self.connected(boot, &address).await;
         let [lost_after, broken_after] = [SILENCE_LOST, SILENCE_BROKEN].map(|limit| limit * self.shared.timeout_factor);
         let mut timeout = pin!(tokio::time::sleep(lost_after));
+        let is_relayed = relay::target(&address).is_some();
+        let (shared, peer) = (self.shared.clone(), self.peer.clone());
+        let mut direct_path_works = Box::pin(detour::direct_path_works(&shared, &peer));
         loop {
             let may_send = self.may_send();
             tokio::select! {
@@ -317,11 +332,13 @@ impl Link {
                 }
                 _ = self.known.changed() => {
                     let known = self.known.borrow();
-                    let is_same = known.incarnation() == Some(incarnation) && known.addresses().contains(&&*address);
+                    let is_there = is_relayed || known.addresses().contains(&&*address);
+                    let is_same = known.incarnation() == Some(incarnation) && is_there;
                     if !is_same || known.hold_level(self.peer.node, level).is_err() {
                         return End::Changed;
                     }
                 }
+                () = &mut direct_path_works, if is_relayed => return End::DirectPathWorks,
                 permit = frames.reserve(), if may_send => {
                     let Ok(permit) = permit else { return End::Broken("the stream was closed".to_owned()) };
                     self.take_mail(); // this branch may win for as long as entries wait
@@ -426,7 +443,8 @@ impl Link {
         self.peer.set_up(Some(address.clone()));
         if self.reported != (Reported::Up { boot }) {
             self.reported = Reported::Up { boot };
-            info!(self.shared.log, "node is connected"; "peer" => %self.peer.node);
+            let how = if relay::target(address).is_some() { " through a relay" } else { "" };
+            info!(self.shared.log, "node is connected{}", how; "peer" => %self.peer.node);
             self.tell(PeerEvent::Up(self.peer.node)).await;
         } else if let Some(reason) = broke {
             info!(self.shared.log, "reconnected to a peer"; "peer" => %self.peer.node, "reason" => reason);

@@ -41,7 +41,7 @@ func (s status) leads(nodes ...int) bool {
 func replaceBehindCut(c *cluster) {
 	lab.Must(balsa(3, "topic create single --partitions 3 --replication 1"))
 	c.cutFirstLink()
-	until("node 1 misses node 2", func() bool { return strings.Contains(lab.Must(balsa(1, "node list")), "down") })
+	until("node 1 reaches node 2 through node 3", func() bool { return !strings.Contains(lab.Must(balsa(1, "node list")), "down") })
 	require(!strings.Contains(lab.Must(balsa(1, "status")), "partition recover"), "the status advises a recovery")
 	_, err := balsa(1, "node replace 2 --force")
 	require(err != nil, "a running node was declared lost")

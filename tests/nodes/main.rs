@@ -14,6 +14,7 @@ mod cli;
 mod compaction;
 mod consumers;
 mod coordination;
+mod cut_links;
 mod demotion;
 mod documents;
 mod etcd;

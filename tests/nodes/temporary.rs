@@ -256,7 +256,7 @@ fn leaders_leave_a_cut_link_and_a_slow_disk() {
     let first = leader();
     let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
     assert_eq!(up.json(&format!("fault cut {first} {second} --timeout 1m"))["cut_from"][0], second);
-    assert_eq!(leader(), third);
+    wait_for("the leader to leave the cut link", || (leader() == third).then_some(()));
     up.run(&format!("fault restore {second} --timeout 1m"));
     assert!(json_lines(&up.run("fault list -o json")).iter().all(|node| node["cut_from"].is_null()));
 

@@ -204,7 +204,13 @@ impl Observation {
         let is_up = |id: NodeId| view.nodes.iter().any(|node| node.id == id && node.state == NodeState::Up);
         let mut local = view.nodes.iter().map(|node| node.id).filter(|id| self.states.contains_key(&id.0));
         let is_cut = |id: NodeId| self.cuts.contains(&(view.answered_by.0, id.0));
-        if let Some(id) = local.find(|id| is_up(*id) == (self.has_fault(*id) || is_cut(*id))) {
+        // A node that is reached through a relay counts as up.
+        let names_cut = |id| view.cut_links.iter().any(|ends| ends.contains(&id) && ends.contains(&view.answered_by));
+        let is_noticed = |id: NodeId| match is_up(id) {
+            true => !self.has_fault(id) && (!is_cut(id) || names_cut(id)),
+            false => self.has_fault(id) || is_cut(id),
+        };
+        if let Some(id) = local.find(|id| !is_noticed(*id)) {
             let state = if is_cut(id) { "cut off".to_owned() } else { self.states[&id.0].to_string() };
             return Some(format!("has not noticed that node {id} is {state}"));
         }

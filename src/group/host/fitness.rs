@@ -78,7 +78,7 @@ impl<S: StateMachine> Host<S> {
 
     fn set_may_lead(&mut self, may_lead: bool) {
         for hosted in self.groups.values_mut() {
-            hosted.replica.rank_contacts(&self.node.conditions.health);
+            hosted.replica.health = Some(self.node.conditions.health.clone());
             // Nobody could succeed a sole voter, and its next election would need the slow disk too.
             let is_sole = !self.node.stopping && hosted.replica.voters() == [hosted.id];
             hosted.replica.set_may_lead(may_lead || is_sole);
@@ -90,7 +90,7 @@ impl<S: StateMachine> Host<S> {
     pub(crate) fn change_members(&mut self, group: GroupId, changes: &[MemberChange], token: Token) {
         let health = self.node.conditions.health.clone();
         self.act(group, |hosted| {
-            hosted.replica.rank_contacts(&health);
+            hosted.replica.health = Some(health);
             hosted.replica.change_members(changes, token);
         });
     }
@@ -181,10 +181,10 @@ impl<S: StateMachine> Host<S> {
             return;
         }
         for hosted in self.groups.values_mut() {
-            let room = hosted.replica.voters().into_iter().filter(|voter| !self.node.full.contains(&voter.node()));
-            let room = room
-                .map(ReplicaId::node)
-                .min_by_key(|to| (!self.node.connected.contains(to), self.node.conditions.health.rank(*to)));
+            hosted.replica.health = Some(self.node.conditions.health.clone());
+            let is_unfit =
+                |id: &ReplicaId| self.node.full.contains(&id.node()) || !self.node.connected.contains(&id.node());
+            let room = hosted.replica.best_successor_but(is_unfit).map(ReplicaId::node);
             if let (true, Some(to)) = (hosted.replica.is_leader() && hosted.majority_outside(&self.node.full), room) {
                 let _ = hosted.replica.transfer_leader(to);
                 self.node.dirty.push(hosted.group);

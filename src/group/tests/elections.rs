@@ -124,9 +124,9 @@ fn a_condemned_replica_campaigns_after_all_others_had_their_chance_and_hands_ove
     lone.step(heartbeat(BASE));
     assert_eq!(campaigns(&mut lone, 5 * ELECTION_TICKS), [4 * ELECTION_TICKS - 1]);
     let mut lone = lone.elected();
-    assert_eq!(lone.replica.status().transferring_to, Some(id(2)));
-    lone.acknowledges(2);
-    assert_eq!(lone.sent_to(2, MsgTimeoutNow).len(), 1);
+    assert_eq!(lone.replica.status().transferring_to, Some(id(3)));
+    lone.acknowledges(3);
+    assert_eq!(lone.sent_to(3, MsgTimeoutNow).len(), 1);
 
     let mut slow = Lone::follower();
     slow.replica.never_lead();

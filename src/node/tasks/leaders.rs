@@ -1,41 +1,38 @@
-//! Transfers leadership to the best node: the healthiest by [`Rank`], and among equals the preferred leader. Because one
-//! order decides both, no two rules pass a Raft group back and forth.
+//! Transfers each Raft group that this node leads to its [best leader](HealthTable::best_leader).
 //!
-//! Leaders leave an unhealthy or demoted node together, the cluster metadata and the internal topics first.
-//!
-//! After a failure the newly elected leaders stay in place, and a node that returns leads nothing. So each leader
-//! checks whether its groups prefer another node (`state::catalog::balance` spreads the preferred leaders). It
-//! transfers a few groups at a time, once that node has been well for a while and has caught up. If leadership comes back,
-//! the preferred node probably has a problem, such as a slow disk, and the next attempt is delayed for a long time.
+//! A Raft group *leaves* for a node with a better rank, together with all others, the cluster metadata and the internal topics
+//! first. Among nodes of equal rank it *returns* to its preferred leader, as after a failure. That is only for balance, so few
+//! return at a time, and none whose producers would lose records. If leadership comes back, the preferred node probably has a
+//! problem, and the next attempt is delayed for a long time.
 
 use balsa_common::ids::{GroupId, NodeId};
-use balsa_common::random::Random;
 use balsa_group::driver::Leadership;
-use balsa_peers::health::{HealthTable, Rank};
+use balsa_peers::health::{HealthTable, LeaderWanted};
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::Router;
 use futures::future::join_all;
 use slog::{debug, Logger};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between two rounds of transfers. Each transferred group takes no appends for a quarter of a second.
-const PAUSE: Duration = Duration::from_secs(5);
-/// A round transfers one in so many of the groups that this node leads, and at least one.
-const GROUPS_PER_TRANSFER: usize = 10;
-/// Between two looks while there is none.
-const LOOK_WHEN_QUIET: Duration = Duration::from_secs(2);
-/// Between two checks of this node's rank.
+/// Between two checks of the ranks.
 const RANK_INTERVAL: Duration = Duration::from_millis(500);
-/// The links of one node break and heal one after another, so ranks differ for a moment.
-const RANK_SETTLED: Duration = Duration::from_secs(2);
-/// The most Raft groups that leave this node after one such check.
-const EVACUATIONS_MAX: usize = 500;
-/// How long a node must have been there.
-const SETTLED: Duration = Duration::from_secs(10);
-/// How long a group stays where it was handed over before.
+/// For how long a node must have ranked better. The links of one node break and heal one after another.
+const BETTER_FOR: Duration = Duration::from_secs(2);
+/// For how long a node must have ranked the same.
+const EQUAL_FOR: Duration = Duration::from_secs(10);
+/// Between two transfers of one Raft group, and between two rounds of returns. Each transfer delays appends.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Between two rounds that find nothing to return.
+const PAUSE_WHEN_BALANCED: Duration = Duration::from_secs(2);
+/// A Raft group is not returned to the same node again for this long.
 const STAYS: Duration = Duration::from_secs(300);
+/// The most Raft groups that leave at once.
+const LEAVING_MAX: usize = 500;
+/// A round returns one in so many of the Raft groups that this node leads, and at least one.
+const GROUPS_PER_RETURN: usize = 10;
 /// A transfer stops appends for several syncs. With slower ones, balance is not worth that.
 const SYNC_MS_MAX: u32 = 400;
 /// How many entries the next leader may lack: it is sent them first.
@@ -44,27 +41,31 @@ const LAG_ENTRIES_MAX: u64 = 64;
 pub(super) struct Leaders {
     router: Router,
     log: Logger,
-    /// Since when nodes have been reachable, and ranked no worse than this one.
-    there: BTreeMap<NodeId, Instant>,
-    /// When groups were handed over, and to whom.
-    given: BTreeMap<GroupId, (Instant, NodeId)>,
-    /// When groups were offered to a healthier node. A transfer that fails blocks appends, so it is not repeated at once.
-    evacuated: BTreeMap<GroupId, Instant>,
-    /// Since when nodes have ranked better than this one: for other Raft groups, and for archived partitions.
-    better_since: [BTreeMap<NodeId, Instant>; 2],
-    next_look: Instant,
+    /// The reachable nodes that rank better than this one or the same, and since when. The flag is for archived partitions.
+    standings: BTreeMap<(NodeId, bool), (Ordering, Instant)>,
+    /// Each Raft group's last transfer.
+    transfers: BTreeMap<GroupId, (NodeId, Instant)>,
+    next_returns: Instant,
+}
+
+/// A Raft group whose best leader is another node, if that keeps up.
+struct Misplaced {
+    leadership: Leadership,
+    wanted: LeaderWanted,
+    candidates: Vec<NodeId>,
+    leaves: bool,
 }
 
 impl LeaderTask for Leaders {
     const FIRST: Next = Next::Now;
 
     async fn tick(&mut self, tick: &Tick) -> Next {
-        let (now, health, up) = (Instant::now(), self.router.peers().health(), self.router.up());
-        for is_archived in [false, true] {
-            self.evacuate(tick, now, &health, &up, is_archived).await;
-        }
-        if now >= self.next_look {
-            self.next_look = now + self.look(tick, now, &health, up).await;
+        let (now, health) = (Instant::now(), self.router.peers().health());
+        self.compare_ranks(now, &health, &self.router.up());
+        let may_return = now >= self.next_returns;
+        let returned = self.transfer_misplaced(tick, now, &health, may_return).await;
+        if may_return {
+            self.next_returns = now + if returned > 0 { PAUSE } else { PAUSE_WHEN_BALANCED };
         }
         Next::After(RANK_INTERVAL)
     }
@@ -72,121 +73,103 @@ impl LeaderTask for Leaders {
 
 impl Leaders {
     pub fn new(router: Router, log: Logger) -> Leaders {
-        let (there, given, evacuated, better_since) = Default::default();
-        Leaders { router, log, there, given, evacuated, better_since, next_look: Instant::now() }
+        Leaders { router, log, standings: BTreeMap::new(), transfers: BTreeMap::new(), next_returns: Instant::now() }
     }
 
-    /// Hands each Raft group to a voter with a better rank than this node's, if it has one that keeps up.
-    async fn evacuate(
-        &mut self,
-        tick: &Tick,
-        now: Instant,
-        health: &HealthTable,
-        up: &BTreeSet<NodeId>,
-        is_archived: bool,
-    ) {
-        self.evacuated.retain(|_, at| now - *at < PAUSE);
-        let (own, better_since) =
-            (health.rank_for(self.router.node(), is_archived), &mut self.better_since[usize::from(is_archived)]);
-        let mut better = BTreeMap::from_iter(
-            up.iter().map(|node| (*node, health.rank_for(*node, is_archived))).filter(|(_, rank)| *rank < own),
-        );
-        better_since.retain(|node, _| better.contains_key(node));
-        better.retain(|node, _| now - *better_since.entry(*node).or_insert(now) >= RANK_SETTLED);
-        if better.is_empty() {
-            return;
+    fn compare_ranks(&mut self, now: Instant, health: &HealthTable, up: &BTreeSet<NodeId>) {
+        let me = self.router.node();
+        let before = std::mem::take(&mut self.standings);
+        for key @ (node, is_archived) in up.iter().flat_map(|node| [(*node, false), (*node, true)]) {
+            let order = health.rank_for(node, is_archived).cmp(&health.rank_for(me, is_archived));
+            let syncs_quickly = health.reports.get(&node).is_none_or(|report| report.sync_ms < SYNC_MS_MAX);
+            if order.is_lt() || order.is_eq() && syncs_quickly && node != me {
+                let unchanged = before.get(&key).copied().filter(|(was, _)| *was == order);
+                self.standings.insert(key, unchanged.unwrap_or((order, now)));
+            }
         }
-        let coordination = if is_archived { Vec::new() } else { self.router.peers().coordination_groups().clone() };
-        let movable =
-            tick.catalog.partitions().filter(|it| it.members.voters.iter().any(|it| better.contains_key(&it.node())));
-        let movable = movable.filter(|it| tick.catalog.is_archived(it.topic) == is_archived);
-        let others = movable.map(|partition| partition.group).filter(|group| !coordination.contains(group));
-        let groups = coordination.iter().copied().chain(others).filter(|group| !self.evacuated.contains_key(group));
-        let led = Vec::from_iter(groups.filter_map(|group| tick.leadership(group)));
-        let mut transferred = Vec::new();
+        // If the rank explains why a Raft group came back, it also decides when that may return.
+        let is_fit = |node: NodeId| [false, true].iter().all(|it| self.standings.contains_key(&(node, *it)));
+        self.transfers.retain(|_, (to, at)| now - *at < if is_fit(*to) { STAYS } else { PAUSE });
+    }
+
+    /// Returns how many Raft groups have returned.
+    async fn transfer_misplaced(&mut self, tick: &Tick, now: Instant, health: &HealthTable, may_return: bool) -> usize {
+        if !may_return && self.standings.values().all(|(order, _)| order.is_eq()) {
+            return 0;
+        }
+        let coordination = self.router.peers().coordination_groups().clone();
+        let others = tick.catalog.partitions().map(|it| it.group).filter(|group| !coordination.contains(group));
+        let led = Vec::from_iter(coordination.iter().copied().chain(others).filter_map(|it| tick.leadership(it)));
+        let unacknowledged = self.router.peers().unacknowledged();
+        let misplaced = led.iter().filter_map(|leadership| {
+            let may_return = may_return && !unacknowledged.contains(&leadership.group);
+            self.misplaced(tick, now, health, *leadership, may_return)
+        });
+        let (leaving, returning): (Vec<_>, Vec<_>) = misplaced.partition(|it| it.leaves);
+
+        let mut done = Vec::new();
         // Together, because a starved node takes long for each round trip to its event loop.
-        for some in led.chunks(EVACUATIONS_MAX) {
-            transferred.extend(
-                join_all(some.iter().map(|leader| self.evacuate_one(tick, *leader, &better)))
-                    .await
-                    .into_iter()
-                    .flatten(),
-            );
-            if transferred.len() >= EVACUATIONS_MAX / 2 {
+        for some in leaving.chunks(LEAVING_MAX) {
+            done.extend(join_all(some.iter().map(|it| self.transfer(it, health))).await.into_iter().flatten());
+            if done.len() >= LEAVING_MAX / 2 {
                 break;
             }
         }
-        self.evacuated.extend(transferred.into_iter().map(|group| (group, now)));
+        let left = done.len();
+        for misplaced in &returning {
+            done.extend(self.transfer(misplaced, health).await);
+            if done.len() - left >= (led.len() / GROUPS_PER_RETURN).max(1) {
+                break;
+            }
+        }
+        self.transfers.extend(done.iter().map(|(group, to)| (*group, (*to, now))));
+        done.len() - left
     }
 
-    async fn evacuate_one(
+    fn misplaced(
         &self,
         tick: &Tick,
-        leader @ Leadership { group, term }: Leadership,
-        better: &BTreeMap<NodeId, Rank>,
-    ) -> Option<GroupId> {
-        let members = self.router.driver().membership(leader).await.ok()??;
-        let (partition, zones) = (tick.catalog.partition(group), tick.catalog.zones());
+        now: Instant,
+        health: &HealthTable,
+        leadership: Leadership,
+        may_return: bool,
+    ) -> Option<Misplaced> {
+        let (group, me) = (leadership.group, self.router.node());
+        let last = self.transfers.get(&group);
+        if last.is_some_and(|(_, at)| now - *at < PAUSE) {
+            return None;
+        }
+        let partition = tick.catalog.partition(group);
+        let wanted = LeaderWanted {
+            group,
+            preferred: partition.and_then(|it| it.preferred()),
+            is_archived: partition.is_some_and(|it| tick.catalog.is_archived(it.topic)),
+            current: Some(me),
+        };
+        let may_return = may_return && partition.is_some_and(|it| it.plan.wanted.is_none());
+        let standing = |node: NodeId| self.standings.get(&(node, wanted.is_archived));
+        let mut candidates = partition.map_or(&tick.catalog.catalog_group().members, |it| &it.members).nodes();
+        candidates.retain(|node| match standing(*node) {
+            Some((Ordering::Less, since)) => now - *since >= BETTER_FOR,
+            Some((_, since)) => may_return && now - *since >= EQUAL_FOR && last.is_none_or(|(to, _)| to != node),
+            None => false,
+        });
+        let (order, _) = standing(health.best_leader(wanted, candidates.iter().copied())?)?;
+        Some(Misplaced { leadership, wanted, candidates, leaves: order.is_lt() })
+    }
+
+    /// Transfers a Raft group to the best of its candidates that keep up. Returns the group and that node.
+    async fn transfer(&self, misplaced: &Misplaced, health: &HealthTable) -> Option<(GroupId, NodeId)> {
+        let Leadership { group, term } = misplaced.leadership;
+        let members = self.router.driver().membership(misplaced.leadership).await.ok()??;
         // Behind a bad link nobody is ever quite level.
         let close = members.lags.iter().filter(|(id, lag)| *lag <= LAG_ENTRIES_MAX || members.level.contains(id));
         let voters = close.filter(|(id, _)| members.conf.voters.contains(&id.0)).map(|(id, _)| id.node());
-        let to = voters.filter(|node| better.contains_key(node)).min_by_key(|node| {
-            let is_preferred = partition.is_some_and(|it| it.preferred() == Some(*node));
-            let spread = Random::new(group.0 ^ u64::from(node.0) << 32).draw();
-            (better[node], !is_preferred, !zones.is_in_leader_zone(*node), spread)
-        })?;
-        debug!(self.log, "transferring leadership to a healthier node"; "group" => %group, "node" => %to);
-        self.router.driver().transfer(group, Some(term), to).await.ok().map(|()| group)
+        let best = health.best_leader(misplaced.wanted, voters.filter(|node| misplaced.candidates.contains(node)));
+        let to = best.filter(|node| *node != self.router.node())?;
+        debug!(self.log, "transferring leadership"; "group" => %group, "node" => %to, "is_healthier" => misplaced.leaves);
+        self.router.driver().transfer(group, Some(term), to).await.ok().map(|()| (group, to))
     }
-
-    /// Hands some Raft groups to their preferred leaders. Returns the pause before the next look.
-    async fn look(&mut self, tick: &Tick, now: Instant, health: &HealthTable, mut up: BTreeSet<NodeId>) -> Duration {
-        let is_fit = |node: &NodeId| {
-            [false, true].into_iter().all(|it| health.rank_for(*node, it) <= health.rank_for(self.router.node(), it))
-        };
-        up.retain(|node| is_fit(node) && health.reports.get(node).is_none_or(|it| it.sync_ms < SYNC_MS_MAX));
-        self.there.retain(|node, _| up.contains(node));
-        for node in up {
-            self.there.entry(node).or_insert(now);
-        }
-        // If the rank explains why a group came back, it also decides when the group may return.
-        self.given.retain(|_, (at, to)| now - *at < STAYS && is_fit(to));
-        let led = tick.catalog.partitions().filter(|partition| tick.leadership(partition.group).is_some()).count();
-        let mut transferred = 0;
-        for (leader, to) in misplaced(tick, self.router.node()) {
-            let is_settled = self.there.get(&to).is_some_and(|since| now - *since >= SETTLED);
-            if is_settled && !self.given.contains_key(&leader.group) && self.hand_over(leader, to).await {
-                self.given.insert(leader.group, (now, to));
-                transferred += 1;
-                if transferred >= led / GROUPS_PER_TRANSFER {
-                    break;
-                }
-            }
-        }
-        if transferred > 0 {
-            PAUSE
-        } else {
-            LOOK_WHEN_QUIET
-        }
-    }
-
-    async fn hand_over(&self, leader @ Leadership { group, term }: Leadership, to: NodeId) -> bool {
-        let Ok(Some(now)) = self.router.driver().membership(leader).await else { return false };
-        if !now.lags.iter().any(|(replica, lag)| replica.node() == to && *lag <= LAG_ENTRIES_MAX) {
-            return false;
-        }
-        debug!(self.log, "transferring leadership to the preferred leader"; "group" => %group, "node" => %to);
-        self.router.driver().transfer(group, Some(term), to).await.is_ok()
-    }
-}
-
-/// Groups that are led here and should be led by another of their nodes.
-fn misplaced(tick: &Tick, me: NodeId) -> impl Iterator<Item = (Leadership, NodeId)> + '_ {
-    tick.catalog.partitions().filter_map(move |partition| {
-        let to = partition.preferred().filter(|to| *to != me && partition.members.nodes().contains(to))?;
-        let leader = tick.leadership(partition.group)?;
-        partition.plan.wanted.is_none().then_some((leader, to))
-    })
 }
 
 #[cfg(test)]

@@ -222,6 +222,8 @@ impl Reconciler {
             [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas].map(|kind| catalog.internal_group(kind));
         self.router.peers().set_coordination_groups(internal.into_iter().flatten().chain([GroupId::CATALOG]).collect());
         self.router.peers().set_unfit(catalog.demoted(), catalog.nodes_lacking_listeners());
+        let in_leader_zones = peers.keys().copied().filter(|node| catalog.zones().is_in_leader_zone(*node));
+        self.router.peers().set_leader_zones(in_leader_zones.collect());
         if std::mem::replace(&mut self.copy_limit, catalog.copy_limit()) != catalog.copy_limit() {
             let _ = self.router.driver().set_copy_limit(self.copy_limit).await;
         }

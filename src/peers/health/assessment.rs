@@ -114,8 +114,11 @@ impl Assessment {
         table.reports.entry(self.me).or_default().slowness = self.alarm.is_raised().then_some(self.last_symptom);
 
         let mut slow = Vec::from_iter(table.reports.iter().filter_map(|(node, it)| Some((*node, it.slowness?))));
-        slow.sort_by_key(|(node, slowness)| (slowness.is_over, !table.has_hung_segments(*node)));
-        table.slow = slow.into_iter().take((nodes - 1) / 2).collect();
+        slow.sort_by_key(|(_, slowness)| slowness.is_over);
+        let slow_now = slow.iter().filter(|(_, slowness)| !slowness.is_over).count();
+        // Of two nodes, each commit waits for the slow one, whichever leads.
+        let demoted = if nodes > 2 { slow_now.max((nodes - 1) / 2) } else { 0 };
+        table.slow = slow.into_iter().take(demoted).collect();
         table.bad_links = self.bad_links(&table, &delays);
         table
     }
@@ -129,9 +132,10 @@ impl Assessment {
     ) -> Option<Slowness> {
         let own = table.reports.get(&self.me)?;
         let compare = |cause: Cause, ms_min: u32, figure: &dyn Fn(&HealthReport) -> u32| {
-            let mut others = Vec::from_iter(table.reports.values().filter(|it| it.node_id != own.node_id).map(figure));
+            let is_usual = |it: &&HealthReport| it.node_id != own.node_id && it.slowness.is_none_or(|it| it.is_over);
+            let mut others = Vec::from_iter(table.reports.values().filter(is_usual).map(figure));
             others.sort_unstable();
-            // If nodes are down or too old to report, it must stand out from all the rest.
+            // If nodes are down, slow themselves or too old to report, it must stand out from all the rest.
             let (ms, usual_ms) = (figure(own), *others.get(nodes / 2).or(others.last())?);
             let slowness = Slowness { cause: cause.into(), ms, usual_ms, is_over: false };
             stands_out(ms, usual_ms, ms_min).then_some(slowness)
@@ -176,7 +180,8 @@ fn stands_out(ms: u32, usual_ms: u32, ms_min: u32) -> bool {
     ms >= ms_min && ms / FACTOR >= usual_ms
 }
 
-/// A delay that all peers see is the node's own.
+/// A delay that all peers see is the node's own. A link that is down measures nothing.
 fn least_delay_ms(table: &HealthTable, node: NodeId) -> u32 {
-    table.reports.keys().filter_map(|peer| table.link(*peer, node)).map(|link| link.delay_ms).min().unwrap_or(0)
+    let links = table.reports.keys().filter_map(|peer| table.link(*peer, node));
+    links.min_by_key(|link| (!link.is_up, link.delay_ms)).map_or(0, |link| link.delay_ms)
 }

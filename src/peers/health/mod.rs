@@ -3,18 +3,21 @@
 //! - `meter`: the measurements of one link.
 //! - `monitor`: the task that writes this node's report twice a second.
 //! - `assessment`: compares the reports over time. Pure.
-//! - `table`: the result, with the ranking of leaders.
+//! - `table`: the result, with the ranks of the nodes.
+//! - `leader`: names a Raft group's best leader.
 //!
 //! The table is advice. It moves leaders, steers clients and feeds the status, but never decides a commit, a vote or a
 //! deletion. An old or missing report means unknown.
 
 mod assessment;
+mod leader;
 mod meter;
 mod monitor;
 mod table;
 mod unacknowledged;
 
 pub use crate::wire::{slowness::Cause, ArchiveReach, ClientPorts, HealthReport, LinkReport, Slowness};
+pub use leader::LeaderWanted;
 pub(crate) use meter::LinkMeter;
 pub use table::{HealthTable, LinkFault, Rank};
 
@@ -74,6 +77,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Exchange {
+    pub fn table(&self) -> Arc<HealthTable> {
+        lock(&self.table).clone()
+    }
+
     pub fn count_traffic(&self, bytes: usize) {
         self.traffic_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -94,7 +101,7 @@ impl Peers {
     /// The cluster's health, as of this node's last report.
     #[must_use]
     pub fn health(&self) -> Arc<HealthTable> {
-        lock(&self.shared.health.table).clone()
+        self.shared.health.table()
     }
 
     /// Notes that a producer with `acks=0` has appended to a partition that this node leads.
@@ -120,6 +127,14 @@ impl Peers {
 
     pub fn set_client_ports(&self, ports: Vec<ClientPorts>) {
         *lock(&self.shared.health.client_ports) = ports;
+    }
+
+    /// Names the nodes in the zones that should lead.
+    pub fn set_leader_zones(&self, nodes: BTreeSet<NodeId>) {
+        let mut table = lock(&self.shared.health.table);
+        if table.in_leader_zones != nodes {
+            Arc::make_mut(&mut table).in_leader_zones = nodes;
+        }
     }
 
     /// Names the nodes that an operator has demoted, and those that lack a listener.

@@ -145,11 +145,11 @@ impl Monitor {
 
     fn link_report(&mut self, peer: &Peer) -> Option<LinkReport> {
         peer.meter.count_period();
-        let (outage, is_up) = (self.outages.entry(peer.node).or_default(), peer.is_up());
+        let (outage, is_up) = (self.outages.entry(peer.node).or_default(), peer.direct_address().is_some());
         outage.down_for = if is_up { 0 } else { outage.down_for.saturating_add(1) };
         outage.lag_unknown_for = match outage.down_for {
-            0 => outage.lag_unknown_for.saturating_sub(1),
             1..SETTLING_PERIODS => return None,
+            _ if peer.is_up() => outage.lag_unknown_for.saturating_sub(1),
             _ => SETTLING_PERIODS,
         };
         let loops = lock(&self.shared.health.loops);
@@ -186,6 +186,7 @@ impl Monitor {
         *old = Arc::new(HealthTable {
             demoted: old.demoted.clone(),
             lacking_listeners: old.lacking_listeners.clone(),
+            in_leader_zones: old.in_leader_zones.clone(),
             closed_to_clients: new.closed_client_ports(),
             ..new
         });

@@ -33,7 +33,7 @@ pub struct Rank {
 pub struct HealthTable {
     /// The fresh reports, including this node's.
     pub reports: BTreeMap<NodeId, HealthReport>,
-    /// Demoted automatically. Invariant: they are a minority.
+    /// Demoted automatically: those that are slow now, and those that were, as long as that leaves a majority.
     pub slow: BTreeMap<NodeId, Slowness>,
     /// Demoted by an operator.
     pub demoted: BTreeSet<NodeId>,
@@ -41,6 +41,8 @@ pub struct HealthTable {
     pub lacking_listeners: BTreeSet<NodeId>,
     /// See [`HealthTable::closed_client_ports`].
     pub closed_to_clients: BTreeSet<NodeId>,
+    /// The nodes in the zones that an operator wants to lead.
+    pub in_leader_zones: BTreeSet<NodeId>,
     /// The lower node id comes first.
     pub bad_links: BTreeMap<(NodeId, NodeId), LinkFault>,
 }

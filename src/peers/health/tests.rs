@@ -94,11 +94,29 @@ fn a_node_returns_later_each_time_until_it_has_been_healthy_for_an_hour() {
 }
 
 #[test]
-fn only_a_minority_is_demoted_and_one_that_is_still_slow_comes_first() {
+fn a_node_that_has_recovered_stays_demoted_only_within_a_minority() {
     let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
     cluster.node(2).slowness = Some(Slowness { is_over: true, ..Default::default() });
     cluster.node(3).slowness = Some(Slowness::default());
     assert_eq!(Vec::from_iter(cluster.after(1).slow.into_keys()), [NodeId(3)]);
+}
+
+#[test]
+fn a_node_that_still_reports_its_own_slowness_hides_no_other() {
+    let mut cluster = Cluster::with_syncs(&[600, 600, 1]);
+    cluster.node(2).slowness = Some(Slowness::default());
+    assert_eq!(Vec::from_iter(cluster.after(4).slow.into_keys()), [ME, NodeId(2)]);
+}
+
+#[test]
+fn a_cut_link_between_two_others_does_not_make_this_node_slow() {
+    let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+    cluster.reports.values_mut().flat_map(|report| &mut report.links).for_each(|link| link.delay_ms = 200);
+    for (from, to) in [(2, 3), (3, 2)] {
+        *cluster.link(from, to) = LinkReport { node_id: to, ..LinkReport::default() };
+    }
+    let table = cluster.after(10);
+    assert!(table.slow.is_empty() && table.is_cut(NodeId(2), NodeId(3)), "{:?}", table.slow);
 }
 
 #[test]

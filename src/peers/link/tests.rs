@@ -52,6 +52,7 @@ fn words(end: End) -> String {
     match end {
         End::Broken(reason) => reason,
         End::Changed => "changed".to_owned(),
+        End::DirectPathWorks => "direct".to_owned(),
         End::Stopping => "stopping".to_owned(),
     }
 }

@@ -32,6 +32,7 @@ use crate::arrival::Port;
 use balsa_client::connections::for_much;
 use balsa_common::dial::{self, Channels, Stream};
 use balsa_common::ids::NodeId;
+use balsa_common::relay;
 use balsa_common::tls::Connector;
 use balsa_peers::Peers;
 use futures::future::{BoxFuture, FutureExt, Shared};
@@ -147,6 +148,12 @@ impl Hop {
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
+    }
+
+    /// The address of that node, unless it is unreachable or reached through a relay.
+    #[must_use]
+    pub fn direct_address(&self) -> Option<&str> {
+        self.address.as_deref().filter(|address| relay::target(address).is_none())
     }
 
     /// The port at which that node takes the request.

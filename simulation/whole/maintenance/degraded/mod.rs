@@ -1,4 +1,4 @@
-//! One fault lasts for a minute. Meanwhile each kind of client must be served, leaders must settle, and every node's status
+//! One fault, or a pair, lasts for a minute. Meanwhile each kind of client must be served, leaders must settle, and every node's status
 //! must name the cause. Without a fault, it must name none.
 
 mod clients;
@@ -10,6 +10,7 @@ use super::super::options::Options;
 use super::cluster::{said, Cluster, NODES};
 use super::Judged;
 use crate::rule;
+use balsa::client::NodeState;
 use balsa::common::level::Level;
 use balsa::common::probe::links::{LinkFaults, LINK_FAULTS};
 use balsa::common::wire;
@@ -20,6 +21,7 @@ use madsim::time::{sleep, timeout, Instant};
 use rand::Rng;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Guarantee 16 applies from this time after a fault began.
@@ -27,6 +29,8 @@ const REMEDIED: Duration = Duration::from_secs(15);
 /// Links that have just become slow still have the window of fast ones, which can delay heartbeats until then.
 const WINDOW_DRAINED: Duration = Duration::from_secs(5);
 const OBSERVED: Duration = Duration::from_secs(45);
+/// For how long the first of two slow disks is slow.
+const FIRST_SLOW_DISK: Duration = Duration::from_secs(20);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 const BULK_PARTITIONS: u32 = 36;
 
@@ -44,10 +48,16 @@ pub enum Fault {
     StarvedNode,
     Demotion,
     Nothing,
+    /// Among four nodes, so that each has one.
+    TwoCutLinks,
+    /// The slow disk is that of the third node.
+    CutLinkAndSlowDisk,
+    /// Another node's disk recovers at the same moment.
+    SecondSlowDisk,
 }
 use Fault::*;
 
-pub const FAULTS: [Fault; 12] = [
+pub const FAULTS: [Fault; 15] = [
     SlowDisks,
     CutLink,
     SlowDisk,
@@ -60,7 +70,16 @@ pub const FAULTS: [Fault; 12] = [
     StarvedNode,
     Demotion,
     Nothing,
+    TwoCutLinks,
+    CutLinkAndSlowDisk,
+    SecondSlowDisk,
 ];
+
+impl Fault {
+    fn nodes(self) -> RangeInclusive<u32> {
+        1..=NODES.end() + u32::from(self == TwoCutLinks)
+    }
+}
 
 /// When it began, and how long it took or why it failed.
 type Round = (Instant, Result<Duration, String>);
@@ -87,14 +106,22 @@ pub async fn play(cluster: &mut Cluster, fault: Fault) -> Judged {
     set_weather(0.0, &(Duration::from_millis(1)..=Duration::from_millis(3)));
     let phase = Duration::from_millis(cluster.rng.gen_range(0..2_000));
     cluster.found(Level::NEWEST).await?;
+    for node in NODES {
+        let grant = async || clients::grant_lease(cluster.machine(node).id).await.map_err(|error| error.to_string());
+        cluster.until(rule::LIVENESS, "a lease is granted", grant).await?;
+    }
+    for spare in fault.nodes().filter(|node| !NODES.contains(node)) {
+        cluster.start_joining_as(spare);
+        let has_joined = async || {
+            let nodes = said(cluster.client.status(false).await)?.nodes;
+            ensure(nodes.iter().any(|node| node.id.0 == spare && node.state == NodeState::Up), String::new)
+        };
+        cluster.until(rule::LIVENESS, "a node joins", has_joined).await?;
+    }
     cluster.make_topic(TOPIC, PARTITIONS, 1).await?;
     cluster.make_topic("transactions", PARTITIONS, 0).await?;
     if fault == FullLinks {
         cluster.make_topic("bulk", BULK_PARTITIONS, 0).await?;
-    }
-    for node in NODES {
-        let grant = async || clients::grant_lease(cluster.machine(node).id).await.map_err(|error| error.to_string());
-        cluster.until(rule::LIVENESS, "a lease is granted", grant).await?;
     }
     let leader = async || {
         let keys = said(cluster.client.status(false).await)?.partitions.into_iter().find(|it| it.topic == ":keys");
@@ -114,18 +141,31 @@ fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
 
 impl Scene<'_> {
     async fn play(&self, phase: Duration) -> Result<(), String> {
-        let clients = join_all(NODES.flat_map(|node| KINDS.map(|kind| self.repeat(kind, node))));
-        let healthy = Duration::from_secs(6) + phase;
+        let clients =
+            join_all(self.fault.nodes().flat_map(|node| self.kinds(node).map(move |kind| self.repeat(kind, node))));
+        let earlier_fault = if self.fault == SecondSlowDisk { FIRST_SLOW_DISK } else { Duration::ZERO };
+        let healthy = Duration::from_secs(6) + phase + earlier_fault;
         tokio::select! {
             biased;
             checked = self.check(healthy) => checked?,
-            injected = self.inject(healthy) => injected?,
+            injected = self.inject(healthy - earlier_fault) => injected?,
             _ = clients => {}
         }
         if self.fault == Crash {
             self.check_quiescence().await?;
         }
         Ok(())
+    }
+
+    /// The clients of a node, none of which may fail.
+    fn kinds(&self, node: u32) -> impl Iterator<Item = Kind> + '_ {
+        KINDS.into_iter().filter(move |kind| match kind {
+            // A simulated node cannot forward etcd's calls, and one that has joined has no replica of the keys.
+            Kind::Put | Kind::Watch | Kind::Lease => NODES.contains(&node),
+            // While leaders return to the first node, the slow one knows none for a moment.
+            Kind::Read => self.fault != SecondSlowDisk || node != self.victim,
+            _ => true,
+        })
     }
 
     async fn repeat(&self, kind: Kind, node: u32) {
@@ -144,6 +184,10 @@ impl Scene<'_> {
         sleep(after).await;
         let (cluster, victim, none) = (self.cluster, self.cluster.machine(self.victim), LinkFaults::default());
         let slow = |node, ms| cluster.machine(node).disk().set_delay(OperationKind::Sync, Duration::from_millis(ms));
+        let cut =
+            |one, other| Network::default().cut(&between(&[cluster.machine(one).sim], &[cluster.machine(other).sim]));
+        let second = self.victim % 3 + 1;
+        let third = second % 3 + 1;
         match self.fault {
             SlowDisks => NODES.for_each(|node| slow(node, 1_200)),
             SlowDisksAndCrash => {
@@ -154,7 +198,21 @@ impl Scene<'_> {
             SlowDisk => slow(self.victim, 600),
             FullDisk => victim.disk().set_capacity(Some(victim.disk().bytes_used() + cluster.reserve_bytes() / 20 * 9)),
             Crash => drop(victim.end(End::Kill)),
-            CutLink => Network::default().cut(&between(&[victim.sim], &[cluster.machine(self.victim % 3 + 1).sim])),
+            CutLink => cut(self.victim, second),
+            TwoCutLinks => {
+                cut(self.victim, second);
+                cut(third, 4);
+            }
+            CutLinkAndSlowDisk => {
+                cut(self.victim, second);
+                slow(third, 600);
+            }
+            SecondSlowDisk => {
+                slow(second, 600);
+                sleep(FIRST_SLOW_DISK).await;
+                slow(second, 0);
+                slow(self.victim, 600);
+            }
             DeadLanes => LINK_FAULTS.set(LinkFaults { drops_lanes: true, ..none }),
             ClosedPort => LINK_FAULTS.set(LinkFaults { closed_port: Some(self.victim), ..none }),
             FullLinks => {
@@ -183,7 +241,7 @@ impl Scene<'_> {
     /// The nodes through which clients must be served.
     fn serving(&self) -> impl Iterator<Item = u32> + '_ {
         let is_out = matches!(self.fault, Crash | SlowDisksAndCrash | ClosedPort | FullDisk);
-        NODES.filter(move |node| !is_out || *node != self.victim)
+        self.fault.nodes().filter(move |node| !is_out || *node != self.victim)
     }
 
     async fn status(&self, node: u32) -> Result<wire::StatusResponse, String> {
@@ -208,12 +266,15 @@ impl Scene<'_> {
         if !matches!(self.fault, SlowDisks | FullLinks | DeadLanes | Nothing) {
             terms = self.terms().await?;
         }
+        if self.fault == SecondSlowDisk {
+            self.check_status(self.victim).await?;
+        }
         sleep(OBSERVED).await;
-        // A few leaders may return to their preferred nodes.
+        // A few leaders may return to their preferred nodes, and more if one has recovered.
         let elections = self.terms().await?.abs_diff(terms);
-        ensure(elections <= 2, || format!("{elections} needless elections"))?;
+        ensure(elections <= 2 || self.fault == SecondSlowDisk, || format!("{elections} needless elections"))?;
         for node in self.serving() {
-            KINDS.into_iter().try_for_each(|kind| self.check_rounds(kind, node, began, remedied))?;
+            self.kinds(node).try_for_each(|kind| self.check_rounds(kind, node, began, remedied))?;
             self.check_status(node).await?;
         }
         self.check_kafka().await
@@ -242,12 +303,15 @@ impl Scene<'_> {
         let names = |kind: &str| {
             status.problem_details.iter().any(|it| it.kind == kind && [it.node, it.peer].contains(&Some(self.victim)))
         };
+        let kinds = Vec::from_iter(status.problem_details.iter().map(|it| it.kind.as_str()));
         let notes = |word: &str| status.notes.iter().any(|note| note.contains(word));
         let leads = status.nodes.iter().any(|it| it.id == self.victim && it.leads > 0);
         let is_right = match self.fault {
             SlowDisks => notes("sync") && !names("node_slow"),
-            SlowDisk | StarvedNode => names("node_slow") && !leads,
-            CutLink => names("link_cut") && status.tolerance.as_ref().is_some_and(|it| it.node_failures == 0),
+            SlowDisk | SecondSlowDisk | StarvedNode => names("node_slow") && !leads,
+            CutLink => names("link_cut") && !leads && status.tolerance.as_ref().is_some_and(|it| it.node_failures == 0),
+            TwoCutLinks => kinds == ["link_cut", "link_cut"],
+            CutLinkAndSlowDisk => names("link_cut") && !names("node_slow") && kinds.contains(&"node_slow"),
             ClosedPort | Crash | SlowDisksAndCrash => names("node_unreachable"),
             FullDisk => names("disk_full"),
             Demotion => notes("demoted") && !leads,
@@ -267,7 +331,7 @@ impl Scene<'_> {
         for node in self.serving() {
             let partitions = clients::kafka_metadata(self.cluster.machine(node).id).await.unwrap_or_default();
             let in_sync = Vec::from_iter(partitions.iter().map(|it| it.isr_nodes.len()));
-            let is_right = in_sync == [self.serving().count(); PARTITIONS as usize];
+            let is_right = in_sync == [self.serving().count().min(NODES.count()); PARTITIONS as usize];
             ensure(is_right, || format!("node {node} lists {in_sync:?} replicas as in sync"))?;
         }
         Ok(())

@@ -53,10 +53,9 @@ impl Story {
     /// The groups that are handed over at this second, each with its new leader.
     async fn handed(&mut self, second: u64, up: &[u32]) -> Vec<(u64, u32)> {
         let (tick, now) = (Tick::now(&self.node.router), self.began + Duration::from_secs(second));
-        let next = at_once(self.leaders.look(&tick, now, &self.health, up.iter().copied().map(NodeId).collect())).await;
-        let handed: Vec<_> = self.transfers.try_iter().collect();
-        assert_eq!(next.as_secs(), if handed.is_empty() { 2 } else { 5 });
-        handed
+        self.leaders.compare_ranks(now, &self.health, &up.iter().copied().map(NodeId).collect());
+        at_once(self.leaders.transfer_misplaced(&tick, now, &self.health, true)).await;
+        self.transfers.try_iter().collect()
     }
 }
 
@@ -147,10 +146,19 @@ async fn leaders_leave_together_for_a_voter_that_stays_better_and_keeps_up() {
     let mut story = Story::at(Level::NEWEST).await;
     story.set_lags(1, [0, 0, 999]);
     story.health.demoted = [NodeId(1), NodeId(2)].into();
-    let (tick, up) = (Tick::now(&story.node.router), ALL.iter().copied().map(NodeId).collect());
     for (second, expected) in [(0, vec![]), (2, vec![(2, 3), (3, 3)]), (3, vec![])] {
-        at_once(story.leaders.evacuate(&tick, story.began + Duration::from_secs(second), &story.health, &up, false))
-            .await;
-        assert_eq!(Vec::from_iter(story.transfers.try_iter()), expected);
+        assert_eq!(story.handed(second, ALL).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_partition_whose_producer_waits_for_no_acknowledgement_leaves_but_does_not_return() {
+    let mut story = Story::at(Level::NEWEST).await;
+    story.node.router.peers().record_unacknowledged(GroupId(2));
+    story.handed(0, ALL).await;
+    assert_eq!(story.handed(10, ALL).await, [(3, 3)]);
+    assert_eq!(story.handed(15, ALL).await, []);
+    story.health.demoted = [NodeId(1)].into();
+    story.handed(16, ALL).await;
+    assert!(story.handed(18, ALL).await.contains(&(2, 2)));
 }

@@ -235,18 +235,21 @@ impl LocalKeys {
         self.leader().is_some() || asked.await
     }
 
-    /// Whether this replica knows a leader, but gets none of its changes because a sync hangs or their link is cut.
+    /// Whether this replica knows a leader, but gets none of its changes because a sync hangs or their link is cut and not relayed.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
         let (node, health) = (self.service.node(), self.service.health());
-        self.leader().is_some_and(|leader| leader != node && (health.is_retired(node) || health.is_cut(node, leader)))
+        let is_cut = |leader| health.is_cut(node, leader) && !self.service.up().contains(&leader);
+        self.leader().is_some_and(|leader| leader != node && (health.is_retired(node) || is_cut(leader)))
     }
 
     /// Whether a leader's changes reach this replica. A leader that hears no acknowledgements sends only heartbeats.
     #[must_use]
     pub fn follows_leader(&self) -> bool {
         let (node, health) = (self.service.node(), self.service.health());
-        self.leader().is_some_and(|leader| leader == node || !(health.is_retired(node) || health.is_down(node, leader)))
+        let is_relayed = |leader| health.is_cut(node, leader) && self.service.up().contains(&leader);
+        let is_down = |leader| health.is_down(node, leader) && !is_relayed(leader);
+        self.leader().is_some_and(|leader| leader == node || !(health.is_retired(node) || is_down(leader)))
     }
 
     /// The node that leads, as far as this replica knows.

@@ -5,12 +5,14 @@ use crate::router::catalog_of;
 use crate::service::{Cause, Service, ServiceError};
 use balsa_client::{CatalogChange, Leader};
 use balsa_common::access::{Kind, Operation};
-use balsa_common::ids::Revision;
+use balsa_common::ids::{GroupId, Revision};
 use balsa_state::catalog::{Catalog, CatalogEvent, Change, Node, TopicKind};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Changes that wait for the transport before the watcher waits.
 const CHANGES_QUEUED_MAX: usize = 256;
+const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A change, and the revision that it made.
 type Watched = Result<(Revision, CatalogChange), ServiceError>;
@@ -58,9 +60,22 @@ impl Watcher {
                 _ = self.changes.closed() => {}
                 () = self.service.stopped() => return Err(Cause::ShuttingDown.into()),
                 changed = catalog_view.changed() => if changed.is_err() { break },
+                () = self.isolated() => {
+                    return Err(self.service.no_leader("the cluster metadata".to_owned(), GroupId::CATALOG).into());
+                }
             }
         }
         Ok(())
+    }
+
+    /// Completes when this node may be missing changes that others have, so that the client turns to those.
+    async fn isolated(&self) {
+        loop {
+            tokio::time::sleep(ISOLATION_CHECK_INTERVAL).await;
+            if self.service.may_be_isolated() {
+                return;
+            }
+        }
     }
 
     async fn send_present(&mut self, catalog: &Catalog) {

@@ -98,7 +98,8 @@ kinds! {
                {node} --undo`",
     }
     LinkCut = "link_cut", WARNING.public() => {
-        text: "the link between nodes {node} and {peer} is cut; nodes that reach both lead where they have a replica",
+        text: "the link between nodes {node} and {peer} is cut; nodes that reach both relay between them, and lead \
+               where they have a replica",
         advice: DEGRADED,
     }
     NodesSeparated = "nodes_separated", CRITICAL.public() => {
