@@ -116,7 +116,7 @@ fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
     Ok(draw(report, rows).iter().try_for_each(|line| out.line(line))?)
 }
 
-fn draw(Report { status, notes, keys, tolerance, zones, .. }: &Report, rows: usize) -> Vec<String> {
+fn draw(Report { status, notes, details, keys, tolerance, zones }: &Report, rows: usize) -> Vec<String> {
     let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).count();
     let mut lines = vec![format!(
         "cluster {}: {} of {} up, {}, level {}; as node {} sees it",
@@ -132,6 +132,8 @@ fn draw(Report { status, notes, keys, tolerance, zones, .. }: &Report, rows: usi
         lines.push("all is well".to_string());
     }
     lines.extend(problems.iter().map(|problem| format!("! {problem}")));
+    let minority = details.iter().find(|problem| problem.kind == "node_in_minority");
+    lines.extend(minority.map(|problem| problem.advice.clone()));
     lines.extend(notes.iter().map(|note| format!("note: {note}")));
     lines.extend(tolerance.as_ref().map(tolerance_text));
     lines.extend(keys.map(kv::usage_text));
@@ -188,7 +190,8 @@ fn partitions_table(status: &ClusterStatus) -> Table {
     for one @ PartitionStatus { topic, partition, leader, replicas, start, tail, .. } in &status.partitions {
         let node = cell(leader.as_ref().map(|leader| format!("node {}", leader.node)), "none");
         let term = cell(leader.as_ref().map(|leader| leader.term), "-");
-        table.row(&[topic, partition, &node, &term, &nodes_text(replicas), start, &cell(*tail, "?"), &lag_text(one)]);
+        let (start, tail) = (cell(tail.map(|_| start), "?"), cell(*tail, "?"));
+        table.row(&[topic, partition, &node, &term, &nodes_text(replicas), &start, &tail, &lag_text(one)]);
     }
     table
 }
@@ -215,11 +218,13 @@ fn levels_text(node: &NodeStatus) -> String {
     }
 }
 
-/// Followers that lack entries, and how many.
+/// Followers that lack entries, and how many. Only the leader knows that.
 fn lag_text(partition: &PartitionStatus) -> String {
     let behind = partition.lag.iter().filter(|(_, entries)| *entries > 0);
     let texts: Vec<String> = behind.map(|(node, entries)| format!("node {node} by {entries}")).collect();
-    if texts.is_empty() {
+    if partition.lag.is_empty() {
+        "?".to_string()
+    } else if texts.is_empty() {
         "-".to_string()
     } else {
         texts.join(", ")

@@ -7,7 +7,7 @@ use super::service::consumers::{assigned, check_name, GroupDescription, GroupErr
 use super::service::queues::{GroupQueues, QueueStatus};
 use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
-use balsa_client::{ClusterStatus, NodeState};
+use balsa_client::{ClusterStatus, NodeState, NodeStatus};
 use balsa_common::access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::metrics::Failure;
@@ -72,6 +72,10 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     // A peer collects notes along with the problems, so they are separated only in a merged status.
     let is_note = |problem: &mut Problem| !local_only && problem.kind.definition().severity == Severity::Note;
     let gathered = problems.extract_if(.., is_note).map(|note| note.to_string()).collect();
+    let is_silent = |node: &&NodeStatus| node.state == NodeState::Up && tls.iter().all(|it| it.node != node.id.0);
+    let silent = status.nodes.iter().filter(|_| !local_only && !nodes_only).filter(is_silent);
+    let silent = silent.map(|it| format!("node {} did not respond in time, so its own problems are unknown", it.id));
+    let notes = [service.topics().notes(), gathered, tls::notes(&tls), silent.collect()].concat();
     let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| node.id).collect();
     let tolerance = match nodes_only || status.nodes.is_empty() {
         true => None,
@@ -83,16 +87,7 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
             Some(wire::FailureTolerance { node_failures, limits: limits.collect() })
         }
     };
-    Ok(Survey {
-        status,
-        problems,
-        notes: [service.topics().notes(), gathered, tls::notes(&tls)].concat(),
-        tls,
-        work,
-        keys,
-        tolerance,
-        unreached,
-    })
+    Ok(Survey { status, problems, notes, tls, work, keys, tolerance, unreached })
 }
 
 /// What another node sees; `None` if it does not answer. What it says of its TLS and its work is added to `reports`.

@@ -26,6 +26,7 @@ mod key_import;
 mod large_keys;
 mod large_records;
 mod members;
+mod minority;
 mod mirror;
 mod monitoring;
 mod narrow_link;

@@ -11,8 +11,8 @@ pub struct DriverStatus {
     pub backlog: Vec<(GroupId, usize)>,
     /// By how many entries each member is behind, for the groups led here in which one can be.
     pub lags: BTreeMap<GroupId, Vec<(NodeId, u64)>>,
-    /// For each node, the number of groups led here in which it is still catching up.
-    pub fed: BTreeMap<NodeId, u32>,
+    /// The groups led here in which a node is still catching up, each with that node.
+    pub fed: Vec<(NodeId, GroupId)>,
     /// Nodes whose free space is below their reserve, as far as they told.
     pub full: Vec<NodeId>,
     /// Bytes that can still be written to the other nodes' disks, as far as they told.
@@ -72,7 +72,7 @@ impl DriverStatus {
                 damaged,
                 time,
             } = status;
-            fed.into_iter().for_each(|(node, groups)| *whole.fed.entry(node).or_default() += groups);
+            whole.fed.extend(fed);
             whole.backlog.extend(backlog);
             whole.lags.extend(lags);
             whole.lost.extend(lost);
@@ -100,7 +100,7 @@ mod tests {
     fn the_status_of_a_node_has_the_groups_of_all_its_loops_and_each_node_once() {
         let of_loop = |number: u32| DriverStatus {
             lags: [(GroupId(number.into()), Vec::new())].into(),
-            fed: [(NodeId(9), number)].into(),
+            fed: vec![(NodeId(9), GroupId(number.into()))],
             full: vec![NodeId(9), NodeId(number)],
             free: [(NodeId(number), 5)].into(),
             retired: true,
@@ -111,7 +111,7 @@ mod tests {
         };
         let whole = DriverStatus::of_all(vec![of_loop(2), of_loop(1)]);
         assert_eq!((whole.lags.len(), whole.free.len(), whole.doubts.len()), (2, 2, 2));
-        assert_eq!((whole.fed[&NodeId(9)], whole.healing.repaired, whole.agreed, whole.retired), (3, 4, 6, true));
+        assert_eq!((whole.fed.len(), whole.healing.repaired, whole.agreed, whole.retired), (2, 4, 6, true));
         assert_eq!(whole.full, [1, 2, 9].map(NodeId));
     }
 

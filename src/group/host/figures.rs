@@ -60,12 +60,10 @@ impl<S: StateMachine> Host<S> {
         self.node.awake.union(&self.node.quiesced_without_member).filter_map(lags).collect()
     }
 
-    /// For each node, the number of active groups led here in which it is still catching up.
+    /// The active groups led here in which a node is still catching up, each with that node.
     #[must_use]
-    pub fn fed(&self) -> BTreeMap<NodeId, u32> {
-        let mut fed = BTreeMap::new();
-        let awake = self.node.awake.iter().filter_map(|group| self.groups.get(group));
-        awake.flat_map(|hosted| hosted.replica.fed_nodes()).for_each(|node| *fed.entry(node).or_default() += 1);
-        fed
+    pub fn fed(&self) -> Vec<(NodeId, GroupId)> {
+        let awake = self.node.awake.iter().filter_map(|group| Some((*group, self.groups.get(group)?)));
+        awake.flat_map(|(group, hosted)| hosted.replica.fed_nodes().map(move |node| (node, group))).collect()
     }
 }

@@ -153,7 +153,7 @@ async fn a_watch_from_the_beginning_has_the_nodes_and_topics_and_then_says_that_
 async fn a_problem_has_the_same_text_with_and_without_its_details() {
     let node = ServingNode::among(2).await;
     node.reach(&[2]);
-    node.driver().status.fed = [(NodeId(2), 6)].into();
+    node.driver().status.fed = Vec::from_iter((1..=6).map(|group| (NodeId(2), balsa_common::ids::GroupId(group))));
     for local_only in [true, false] {
         let request = Request::new(wire::StatusRequest { local_only, ..Default::default() });
         let status = calls(&node).status(request).await.unwrap().into_inner();

@@ -8,7 +8,7 @@ use balsa_common::level::Program;
 use balsa_common::metrics::Durations;
 use balsa_common::wire;
 use balsa_server::service::{
-    ClusterFigures, EventKind, Problem, RecentEvent, Service, Severity, TopicFigures, TopicPlacement,
+    ClusterFigures, EventKind, Problem, ProblemKind, RecentEvent, Service, Severity, TopicFigures, TopicPlacement,
 };
 use balsa_server::survey::{self, Survey};
 use balsa_state::catalog::NodeMark;
@@ -116,11 +116,26 @@ impl Look {
             "nodes": list(status.nodes.iter().map(|node| self.node(service, node))),
             "topics": list(self.placement.iter().map(|placement| self.topic(placement, earlier))),
             "lags": list(lags),
+            "has_all_groups": self.figures.has_all_groups && self.stale_ms().is_none(),
+            "stale_ms": self.stale_ms(),
+            "starting": self.starting_count(service),
             "keys": {"exist": service.monitoring().has_keys(), "prefixes": service.monitoring().readable_prefixes()},
             "keys_size": self.survey.keys.map(|it| json!({"live_bytes": it.live_bytes, "quota_bytes": it.quota_bytes})),
             "partitions": list(partitions.map(partition)),
             "group": self.group.as_ref().map(|group| self.group(service, group)),
         })
+    }
+
+    /// How old the figures are at least, if this node reaches no majority.
+    fn stale_ms(&self) -> Option<u64> {
+        self.survey.problems.iter().find(|problem| problem.kind == ProblemKind::NodeInMinority)?.age_ms
+    }
+
+    /// The partitions that have no leader only because they are new.
+    fn starting_count(&self, service: &Service) -> usize {
+        let starting = service.monitoring().starting_partitions();
+        let partitions = self.placement.iter().flat_map(|it| it.topic.groups.iter().zip(&it.partitions));
+        partitions.filter(|(group, partition)| partition.leader.is_none() && starting.contains(group)).count()
     }
 
     fn is_down(&self, id: NodeId) -> bool {
@@ -139,6 +154,9 @@ impl Look {
                 "cpu_us": usage.cpu_us, "resident_bytes": usage.resident_bytes,
             })
         });
+        let is_cut = service.health().is_cut(service.node(), node.id);
+        let may_be_running = node.state == NodeState::Down && (is_cut || self.stale_ms().is_some());
+        let leads = partitions().filter(|partition| partition.leader == Some(node.id)).count();
         let mark = match service.monitoring().mark_of(node.id) {
             NodeMark::None => None,
             NodeMark::Draining => Some("draining"),
@@ -150,7 +168,7 @@ impl Look {
             "version": Program::registered(&node.version).version, "work": work,
             "zone": service.monitoring().registered_zone(node.id),
             "down": service.monitoring().outage_of(node.id).map(|it| json!({"since_ms": it.since.0, "is_exact": it.is_exact})),
-            "leads": partitions().filter(|partition| partition.leader == Some(node.id)).count(),
+            "may_be_running": may_be_running, "leads": (!may_be_running).then_some(leads),
             "replicas": partitions().filter(|partition| partition.replicas.contains(&node.id)).count(),
         })
     }
@@ -163,10 +181,11 @@ impl Look {
     ) -> Value {
         // Figures that leave partitions out would look like a loss.
         let figures = figures_of(&self.figures.topics, &topic.name).filter(|it| it.silent_partitions == 0);
-        let rates = figures.zip(earlier).and_then(|(figures, (since, earlier))| {
-            let appended = figures.appended_since(figures_of(earlier, &topic.name)?);
-            Some([appended.records, appended.bytes].map(|amount| amount as f64 / since.as_secs_f64()))
-        });
+        let rates =
+            figures.zip(earlier).filter(|_| self.stale_ms().is_none()).and_then(|(figures, (since, earlier))| {
+                let appended = figures.appended_since(figures_of(earlier, &topic.name)?);
+                Some([appended.records, appended.bytes].map(|amount| amount as f64 / since.as_secs_f64()))
+            });
         let is_down = |node: &NodeId| self.is_down(*node);
         let short = (0..partitions.len()).filter(|number| partitions[*number].replicas.iter().any(is_down));
         let moves = partitions.iter().enumerate().filter_map(|(number, partition)| {
@@ -223,13 +242,14 @@ fn queue(queue: &wire::QueueStatus) -> Value {
 fn problem(problem: &Problem) -> Value {
     let kind = problem.kind.definition();
     let is_grave = kind.severity == Severity::Critical;
-    json!({"kind": kind.name, "text": problem.to_string(), "advice": kind.advice, "is_grave": is_grave})
+    json!({"kind": kind.name, "text": problem.to_string(), "advice": problem.advice(), "is_grave": is_grave})
 }
 
 fn event(event: &RecentEvent) -> Value {
     let tone = match event.kind {
         EventKind::NodeDown(_) => "grave",
-        EventKind::NodeUp(_) => "well",
+        EventKind::FaultBegan(_) => "warn",
+        EventKind::NodeUp(_) | EventKind::FaultEnded(_) => "well",
         _ => "",
     };
     json!({"time_ms": event.time.0, "text": event.text, "tone": tone})
@@ -239,7 +259,7 @@ fn partition(status: &PartitionStatus) -> Value {
     let behind = status.lag.iter().filter(|(_, entries)| *entries > 0).map(|(node, entries)| json!([node.0, entries]));
     json!({
         "partition": status.partition, "term": status.leader.as_ref().map(|leader| leader.term.0),
-        "replicas": numbers(&status.replicas), "start": status.start.0, "tail": status.tail.map(|tail| tail.0),
+        "replicas": numbers(&status.replicas), "start": status.tail.map(|_| status.start.0), "tail": status.tail.map(|tail| tail.0),
         "behind": list(behind),
     })
 }

@@ -3,7 +3,7 @@
 import { createTopic } from "./actions.js";
 import { actionButton } from "./dialog.js";
 import { card, counted, duration, h, link, NOTHING, number, patch, remark, sentence, size, sum, table, when } from "./dom.js";
-import { recentEvents } from "./history.js";
+import { hasAllLags, recentEvents } from "./history.js";
 import { lagsTable, more, nodeName, retention, ROWS_MAX, strip, tile } from "./parts.js";
 
 export function clusterView() {
@@ -30,21 +30,25 @@ export function clusterView() {
   return { title: "Cluster", elements: [load, h("div.split", tables, recent)], show };
 }
 
-function tiles({ rates, lags }) {
+function tiles(look) {
+  const { rates, lags } = look;
+  const behind = sum(lags.map((lag) => lag.records));
+  const total = hasAllLags(look) ? number(behind) : behind ? `at least ${number(behind)}` : "unknown";
   const failed = rates.failed > 0 && h("span.grave", `, ${number(rates.failed)} failures/s`);
   const groups = new Set(lags.filter((lag) => lag.records).map((lag) => lag.group));
   return [
     tile("Records appended/s", number(rates.appended), [`${size(rates.appendedBytes)}/s`, failed], "appended"),
     tile("Records read/s", number(rates.read), `${size(rates.readBytes)}/s`, "read"),
-    tile("Append latency, p99", duration(rates.p99), rates.p50 ? `median ${duration(rates.p50)}` : "no recent appends", "p99"),
-    tile("Consumer lag", number(sum(lags.map((lag) => lag.records))), groups.size ? `offsets, in ${counted(groups.size, "group")}` : "offsets", "behind"),
+    tile("Append latency, p99", duration(rates.p99), rates.p50 ? `median ${duration(rates.p50)}` : look.stale_ms == null && "no recent appends", "p99"),
+    tile("Consumer lag", total, groups.size ? `offsets, in ${counted(groups.size, "group")}` : "offsets", "behind"),
   ];
 }
 
 function nodesTable(look) {
   const since = ({ since_ms: ms, is_exact: isExact }) =>
     h("span.dim", { title: `for ${isExact ? "" : "at least "}${duration(look.time_ms - ms)}` }, ` since ${isExact ? "" : "before "}${when(ms, look.time_ms)}`);
-  const state = ({ state, mark, down }) => [h(state === "up" ? "span.well" : "b.grave", state), state !== "up" && down && since(down), mark && h("span.warn", `, ${mark}`)];
+  const state = ({ state, mark, down, may_be_running: mayBeRunning }) =>
+    [h(state === "up" ? "span.well" : "b.grave", mayBeRunning ? "unreachable" : state), state !== "up" && down && since(down), mark && h("span.warn", `, ${mark}`)];
   const disk = ({ work }) => {
     const tone = work?.free_bytes <= work?.reserve_bytes ? "grave" : work?.free_bytes < 2 * work?.reserve_bytes ? "warn" : "";
     return h(`span.${tone}`, size(work?.free_bytes));
@@ -85,7 +89,7 @@ function topicsTable(look, topics) {
 
 function eventsList(look) {
   const events = recentEvents(look);
-  if (!events.length) return remark("No events yet. Leader changes, partition moves and node failures appear here.");
+  if (!events.length) return remark("No events yet. Leader changes, partition moves, node failures, slow disks and bad links appear here.");
   const line = ({ time, text, tone }) => h("li", h("time", when(time, look.time_ms)), h(`span.${tone || ""}`, text));
   return h("ol.events", { tabindex: 0, "aria-label": "Events" }, events.map(line));
 }

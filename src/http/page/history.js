@@ -20,6 +20,8 @@ let leaders = new Map();
 /** `[time, records]` of each lag. */
 let behind = new Map();
 
+export const hasAllLags = (look) => look.has_all_groups && look.lags.every((lag) => !lag.silent_partitions);
+
 export function forget() {
   looks = [];
   leaders = new Map();
@@ -38,16 +40,17 @@ export function remember(look) {
   looks = looks.filter((old) => old.time_ms > look.time_ms - LATENCY_MS);
   const recent = looks.find((old) => old.time_ms > look.time_ms - RATE_MS) ?? looks.at(-1);
   for (const node of look.nodes) node.rates = rates([node], look, recent, looks[0]);
-  look.rates = rates(look.nodes, look, recent, looks[0]);
+  // The nodes that a minority cannot reach may be doing all the work.
+  look.rates = rates(look.stale_ms == null ? look.nodes : [], look, recent, looks[0]);
   addGrowth(look);
   // The first look of a stream has no rates of topics, and each view begins a new stream.
   const topics = new Map(looks.at(-1)?.topics.map((topic) => [topic.name, topic]));
-  for (const topic of look.topics.filter((topic) => topic.records != null)) {
+  for (const topic of look.topics.filter((topic) => topic.records != null && look.stale_ms == null)) {
     for (const rate of ["records_second", "bytes_second"]) topic[rate] ??= topics.get(topic.name)?.[rate];
   }
   looks.push(look);
 
-  points.push({ time: look.time_ms, ...look.rates, behind: sum(look.lags.map((lag) => lag.records)) });
+  points.push({ time: look.time_ms, ...look.rates, behind: hasAllLags(look) ? sum(look.lags.map((lag) => lag.records)) : NaN });
   while (points[0].time < look.time_ms - PAST_MS) points.shift();
 }
 
@@ -91,9 +94,11 @@ function quantile(counts, bounds, share) {
 function addGrowth({ lags, time_ms: time }) {
   const name = (lag) => `${lag.topic}/${lag.group}`;
   const recent = (lag) => (behind.get(name(lag)) ?? []).filter(([then]) => then > time - GROWTH_MS);
-  behind = new Map(lags.map((lag) => [name(lag), [...recent(lag), [time, lag.records]]]));
+  behind = new Map(lags.map((lag) => [name(lag), lag.silent_partitions ? [] : [...recent(lag), [time, lag.records]]]));
   for (const lag of lags) {
     const past = behind.get(name(lag));
+    lag.growth = NaN;
+    if (!past.length) continue;
     const half = (time - past[0][0]) / 2;
     const low = (isNewer) => Math.min(...past.filter(([then]) => then > time - half === isNewer).map(([, records]) => records));
     const change = low(true) - low(false);
@@ -116,8 +121,8 @@ function happened(before, look) {
   for (const { name, leaders: now } of look.topics) {
     now.forEach((node, partition) => {
       const [old, last] = [oldLeaders, leaders].map((all) => all.get(name)?.[partition]);
-      if (old && !node) lost.push(`${name}/${partition}`);
-      if (!old && node && node === last) regained.push(`${name}/${partition}`);
+      if (old && !node && look.stale_ms == null) lost.push(`${name}/${partition}`);
+      if (!old && node && node === last && before.stale_ms == null) regained.push(`${name}/${partition}`);
     });
   }
   const which = (names) => (names.length > 3 ? counted(names.length, "partition") : names.join(", "));

@@ -7,7 +7,7 @@ import { accessView } from "./access.js";
 import { clusterView } from "./cluster.js";
 import { endToken, follow, json, logIn, token } from "./connection.js";
 import { keepDraft, permit, resumeDraft } from "./dialog.js";
-import { clock, counted, h, patch, sentence, sum } from "./dom.js";
+import { clock, counted, duration, h, patch, sentence, sum } from "./dom.js";
 import { groupView } from "./group.js";
 import { forget, remember } from "./history.js";
 import { keysView } from "./keys.js";
@@ -24,7 +24,7 @@ const REREAD_MS = 3000;
 const [main, healthBanner, source, user, login, loginNote] = ["main", "#health", "#source", "#user", "#login", "#login-note"].map((selector) =>
   document.querySelector(selector),
 );
-let view, look, hangUp, reread, place;
+let view, look, hangUp, reread, place, heardAt;
 
 const closeDialog = () => document.querySelector("dialog")?.close();
 
@@ -59,10 +59,10 @@ function hear(event, data, id) {
   if (token.hasExpired(data.time_ms)) return askWho("Your login has expired.");
   if (look?.cluster !== data.cluster || look?.user !== data.user) forget();
   if (main.hidden) login.hidden = true;
-  look = data;
+  [look, heardAt] = [data, performance.now()];
   remember(look);
   main.hidden = false;
-  main.classList.remove("old");
+  markAge(look.stale_ms);
   patch(source, `cluster ${look.cluster.slice(0, 8)}, as node ${look.node} sees it`);
   document.body.classList.toggle("read-only", !!look.read_only);
   patch(document.querySelector("footer"), look.read_only && sentence(`This page is read-only: ${look.read_only}.`));
@@ -75,6 +75,19 @@ function hear(event, data, id) {
   resumeDraft(look.user);
 }
 
+/** Labels every card with the age of its figures. Without one, they are current. */
+function markAge(ms) {
+  main.classList.toggle("old", ms != null);
+  main.style.setProperty("--age", ms == null ? "" : JSON.stringify(`at least ${duration(Math.max(1, Math.floor(ms / 1000)) * 1000)} old`));
+}
+
+/** Links to the same view on the other nodes. */
+function otherPages() {
+  const others = (look?.nodes ?? []).filter((node) => node.id !== look.node);
+  const pageOf = ({ id, address }) => h("a", { href: `${location.protocol}//${address}/${location.hash}` }, `node ${id} at ${address}`);
+  return others.length ? [["the rest of the cluster may still be available", ["Try ", others.map(pageOf)]]] : [];
+}
+
 /** `lines` are `[problem, advice]`. */
 function tell(tone, headline, aside, lines = []) {
   healthBanner.className = tone;
@@ -85,13 +98,18 @@ function tell(tone, headline, aside, lines = []) {
 function judge() {
   const { problems, notes, nodes, topics, is_whole: isWhole } = look;
   const up = nodes.filter((node) => node.state === "up").length;
-  const unled = sum(topics.map((topic) => topic.leaders.filter((node) => !node).length));
+  const unled = sum(topics.map((topic) => topic.leaders.filter((node) => !node).length)) - look.starting;
   // A problem without advice has it after its first colon or semicolon.
   const halves = ({ text, advice }) => (advice ? [text, advice] : text.match(/^(.*?)[:;] (.*)$/s)?.slice(1) ?? [text, ""]);
   const lines = problems.map((problem) => halves(problem).map(sentence));
   const aside = `${up} of ${counted(nodes.length, "node")} up${isWhole ? "" : ". Your permissions limit this view"}`;
   const noted = notes.map((note) => [h("span.dim", "note"), sentence(note)]);
-  if (unled) tell("grave", `No leader for ${counted(unled, "partition")}`, aside, [...lines, ...noted]);
+  if (look.stale_ms != null) {
+    // Its other problems may all follow from its own isolation.
+    const own = lines.filter((_, place) => problems[place].kind !== "node_in_minority");
+    const reached = `It reaches ${up} of ${counted(nodes.length, "node")}, including itself. Figures are from ${clock(look.time_ms - look.stale_ms)} UTC or earlier`;
+    tell("grave", `Node ${look.node} has no majority, and may be the one that is cut off`, reached, [...otherPages(), ...own, ...noted]);
+  } else if (unled) tell("grave", `No leader for ${counted(unled, "partition")}`, aside, [...lines, ...noted]);
   else if (problems.some((problem) => problem.is_grave)) tell("grave", "The cluster needs attention now", aside, [...lines, ...noted]);
   else if (problems.length) tell("warn", "The cluster is available, but degraded", aside, [...lines, ...noted]);
   else tell("well", isWhole ? "All is well" : "No problems visible", aside, noted);
@@ -99,13 +117,11 @@ function judge() {
 
 function lose(error) {
   if (error.status === 401) return askWho(token.get() || look ? error.message : "");
-  main.classList.add("old");
+  markAge(look ? performance.now() - heardAt + (look.stale_ms ?? 0) : 0);
   const headline = `${look ? `Node ${look.node}` : "The node"}, which serves this page, ${error.status ? "refused the request" : "is not responding"}`;
-  const others = (look?.nodes ?? []).filter((node) => node.id !== look.node);
-  const pageOf = ({ id, address }) => h("a", { href: `${location.protocol}//${address}/${location.hash}` }, `node ${id} at ${address}`);
   tell("grave", headline, look ? `Last updated at ${clock(look.time_ms)} UTC` : "", [
     [error.status ? error.message : "the node has stopped, is hanging, or is unreachable from this browser", "Retrying every second."],
-    ...(others.length ? [["the rest of the cluster may still be available", ["Try ", others.map(pageOf)]]] : []),
+    ...otherPages(),
   ]);
 }
 

@@ -24,7 +24,7 @@ use balsa_group::driver::{Committed, Leadership};
 use balsa_server::archive::Wanted;
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::{CommitMark, Router};
-use balsa_server::service::Service;
+use balsa_server::service::{Problem, ProblemKind, Service};
 use balsa_state::catalog::{Topic, TopicKind, TopicSettings};
 use balsa_state::partition::{PartitionCommand, PartitionView, RecordSizes};
 use balsa_storage::segments::Segments;
@@ -71,7 +71,8 @@ impl LeaderTask for Retention {
             }
         }
         if !self.is_for_archived {
-            self.service.queues().set_large_bookkeeping(large_bookkeeping);
+            let with_bytes = |problem, bytes| Problem { bytes: Some(bytes), ..problem };
+            self.service.monitoring().raise(ProblemKind::QueueBookkeepingLarge, large_bookkeeping, with_bytes);
         }
         Next::After(ROUND)
     }

@@ -66,7 +66,7 @@ pub use keys::{KeyStore, KeysAt, KeysSize, LocalKeys, Reserved, ResponseSize};
 pub use leaders::Served;
 pub use memory::{Memory, Traffic};
 pub use monitoring::{
-    AffectedLog, ClientPorts, ClusterFigures, ConsumerLag, EventKind, Figures, Monitoring, NamedFigures, Outage,
+    AffectedLog, ClientPorts, ClusterFigures, ConsumerLag, EventKind, Fault, Figures, Monitoring, NamedFigures, Outage,
     PartitionFigures, PartitionPlacement, PeerTiming, Problem, ProblemKind, RecentEvent, Scope, Severity, StatusReport,
     StoredTopic, TopicFigures, TopicHere, TopicPlacement,
 };

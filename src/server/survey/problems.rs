@@ -20,7 +20,7 @@ impl From<Problem> for wire::Problem {
             kind: definition.name.into(),
             severity: severity.into(),
             text: problem.to_string(),
-            advice: definition.advice.into(),
+            advice: problem.advice().into(),
             is_local: definition.is_local,
             zone: problem.zone,
             node: problem.node.map(|node| node.0),
@@ -69,6 +69,7 @@ fn from_wire(problem: wire::Problem) -> Option<Problem> {
         index: problem.index.map(LogIndex),
         age_ms: problem.age_ms,
         detail: problem.detail,
+        is_doubtful: false,
     })
 }
 

@@ -51,15 +51,18 @@ async fn the_overview_has_the_words_of_the_status_and_the_work_of_all_nodes_and_
     wait_for("the same problems", || {
         let status = json_lines(&cluster.balsa(&["status", "--local", "-o", "json"])).remove(0);
         let problems = stream.expect("cluster")["problems"].as_array().expect("problems").clone();
-        let texts: Value = problems.iter().map(|problem| problem["text"].clone()).collect();
+        // The first one has an age, which grows between the two requests.
+        let texts = Vec::from_iter(problems.iter().skip(1).map(|problem| problem["text"].clone()));
         let is_advised = |problem: &Value| problem["advice"] != "" || problem["is_grave"] == true;
         assert!(problems.iter().all(is_advised), "{problems:?}");
-        (texts == status["problems"] && texts.to_string().contains("no majority")).then_some(())
+        (texts == status["problems"].as_array()?.get(1..)? && json!(texts).to_string().contains("no majority"))
+            .then_some(())
     });
 
     let mut opened_later = Stream::open(cluster.nodes[0].client, "/overview", "");
     let look = look_until(&mut opened_later, "the outage", |look| look["nodes"][1]["down"]["is_exact"] == true);
-    let event = json!({"time_ms": look["nodes"][1]["down"]["since_ms"], "text": "node 2 is down", "tone": "grave"});
+    let event =
+        json!({"time_ms": look["nodes"][1]["down"]["since_ms"], "text": "node 2 became unreachable", "tone": "grave"});
     assert!(look["events"].as_array().expect("events").contains(&event), "{look}");
     cluster.nobody_panicked();
 }

@@ -94,7 +94,7 @@ async fn the_page_shows_a_killed_leader_and_says_when_its_own_node_is_gone() {
     browser.go("about:blank");
     browser.wait_until("location.href === 'about:blank'");
     browser.go(&format!("http://{third}/"));
-    browser.shows(&[&format!("{} is down", leader + 1), "changed from node", "down since"]);
+    browser.shows(&[&format!("{} became unreachable", leader + 1), "changed from node", "down since"]);
     browser.wait_until("new Set([...document.querySelectorAll('.axis time')].map((it) => it.innerText)).size === 3");
     browser.go(&format!("http://{}/#/topics/t", cluster.nodes[serving].client));
     let marked = vec![format!("{} (down)", leader + 1); 3].join(",");

@@ -5,4 +5,5 @@ mod console;
 mod heavy;
 mod in_browser;
 mod logins;
+mod minority;
 mod simulation;

@@ -192,7 +192,7 @@ async fn a_leaders_status_names_who_lags_and_who_is_being_fed() {
         let status = leader.status().await;
         let lags =
             status.lags.get(&GROUP).is_some_and(|lags| lags.iter().any(|(node, by)| *node == learner && *by > 0));
-        lags && status.fed.get(&learner) == Some(&1)
+        lags && status.fed.iter().map(|(node, _)| *node).eq([learner])
     })
     .await;
 }

@@ -64,7 +64,7 @@ fn a_leader_keeps_no_appends_in_flight_to_a_node_that_it_lost() {
     cluster.ticks(50);
     cluster[1].host.peer_up(NodeId(3));
     cluster.settle();
-    assert_eq!(cluster[1].host.fed(), [(NodeId(3), 1)].into());
+    assert!(cluster[1].host.fed().into_iter().map(|(node, _)| node).eq([NodeId(3)]));
     cluster.link(3);
     cluster.until(|cluster| cluster[1].host.fed().is_empty());
 }

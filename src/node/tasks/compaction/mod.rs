@@ -24,7 +24,7 @@ use balsa_common::metrics::Metrics;
 use balsa_group::driver::Leadership;
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::Router;
-use balsa_server::service::Service;
+use balsa_server::service::{Problem, ProblemKind, Service};
 use balsa_state::catalog::Cleanup;
 use futures::future::{FutureExt, RemoteHandle};
 use pace::Pace;
@@ -178,7 +178,9 @@ impl LeaderTask for Cleaner {
         let stuck = self.partitions.iter().filter_map(|((group, _), it)| Some((*group, it.stuck.clone()?)));
         let unstuck = self.partitions.iter().filter(|(_, it)| it.stuck.is_none());
         let short = unstuck.filter_map(|((group, _), it)| Some((*group, it.short_of_space.clone()?)));
-        shared.service.topics().set_compaction_problems(stuck.collect(), short.collect());
+        let with_detail = |problem, detail| Problem { detail, ..problem };
+        shared.service.monitoring().raise(ProblemKind::CompactionStuck, stuck, with_detail);
+        shared.service.monitoring().raise(ProblemKind::CompactionShortOfSpace, short, with_detail);
         Next::After(if due.len() > 0 { BUSY_ROUND } else { ROUND })
     }
 }

@@ -11,7 +11,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 const WARNING_LAG_MS: u64 = 60_000;
-const NAMED_MAX: usize = 3;
 
 /// The catalog's group stands for the removal of deleted topics.
 #[derive(Default)]
@@ -100,7 +99,7 @@ impl<'a> Archives<'a> {
         figures
     }
 
-    /// Names a few partitions for each kind of problem.
+    /// Those with the most pending bytes come first.
     pub(in crate::service) fn problems(self, catalog: &Catalog) -> Vec<Problem> {
         let (mut reports, node) = (Vec::from_iter(self.reports().clone()), Some(self.service.node()));
         reports.sort_by_key(|(_, report)| std::cmp::Reverse(report.pending_bytes));
@@ -133,13 +132,6 @@ impl<'a> Archives<'a> {
         // Only a restore leaves topics in this state.
         let is_waiting = catalog.archive().is_none() && catalog.opted_in().next().is_some();
         let absent = is_waiting.then(|| Problem::new(ProblemKind::ArchiveAbsent));
-        failing
-            .take(NAMED_MAX)
-            .chain(lagging)
-            .chain(unreadable)
-            .chain(damaged.take(NAMED_MAX))
-            .chain(unreleased.take(NAMED_MAX))
-            .chain(absent)
-            .collect()
+        failing.chain(lagging).chain(unreadable).chain(damaged).chain(unreleased).chain(absent).collect()
     }
 }

@@ -17,7 +17,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const COUNTERS_MAX: usize = 8;
-const PARTITIONS_NAMED_MAX: usize = 3;
 const KEPT: Duration = Duration::from_millis(PRODUCER_KEPT_MS);
 /// A partition's count of sessions includes expired ones, so only a refusal proves that it is full.
 const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(60);
@@ -134,10 +133,8 @@ impl<'a> Clients<'a> {
             (is_leader || named.is_some())
                 .then(|| self.problem(ProblemKind::TooManyProducers, group, PRODUCERS_MAX, named))
         });
-        let mut problems = Vec::from_iter(full.take(PARTITIONS_NAMED_MAX));
-        for (group, creators) in
-            self.owners().sessions.iter().filter(|(_, it)| it.has_refused()).take(PARTITIONS_NAMED_MAX)
-        {
+        let mut problems = Vec::from_iter(full);
+        for (group, creators) in self.owners().sessions.iter().filter(|(_, it)| it.has_refused()) {
             problems.push(self.problem(ProblemKind::TooManyProducers, *group, SESSIONS_MAX, creators.text()));
         }
         problems

@@ -106,11 +106,11 @@ impl<'a> Mirrors<'a> {
         figures
     }
 
-    /// Names the mirrored topics, the first partitions that are stopped, and the one that lags most.
+    /// Names the mirrored topics, the partitions that are stopped, and the one that lags most.
     pub(in crate::service) fn problems(self, catalog: &Catalog) -> Vec<Problem> {
         let (running, stopped): (Vec<_>, Vec<_>) =
             self.led(catalog).into_iter().partition(|it| it.1.problem.is_empty());
-        let mut problems = Vec::from_iter(stopped.into_iter().take(NAMED_MAX).map(|(partition, mirror)| Problem {
+        let mut problems = Vec::from_iter(stopped.into_iter().map(|(partition, mirror)| Problem {
             detail: mirror.problem.to_string(),
             ..Problem::of_partition(ProblemKind::MirrorStopped, partition)
         }));

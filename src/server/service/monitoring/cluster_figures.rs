@@ -35,6 +35,8 @@ pub struct ClusterFigures {
     pub topics: Vec<TopicFigures>,
     /// By group, then by topic. Share groups come last.
     pub lags: Vec<ConsumerLag>,
+    /// False if a group may be missing from `lags`, because no node reported the committed offsets or some partition.
+    pub has_all_groups: bool,
 }
 
 pub struct TopicFigures {
@@ -63,7 +65,7 @@ pub struct ConsumerLag {
     pub records: u64,
     /// Offsets after its committed ones that were deleted before it read them. `records` leaves them out.
     pub trimmed: u64,
-    /// No replica of these answered, and `records` leaves them out.
+    /// No majority of their replicas answered, so `records` may leave them out or be out of date.
     pub silent_partitions: u32,
     /// Of a share group. `records` is their sum.
     pub queue: Option<QueueCounts>,
@@ -100,6 +102,12 @@ impl Replicas {
     /// The one that has come furthest.
     fn newest(&self, group: GroupId) -> Option<&ReplicaMetrics> {
         self.metrics.get(&group)?.iter().max_by_key(|replica| (replica.tail, replica.start))
+    }
+
+    /// The replicas that did not answer may have gone on without the others.
+    fn lacks_majority(&self, group: GroupId, catalog: &Catalog) -> bool {
+        let voters = catalog.partition(group).map_or(0, |partition| partition.members.voters.len());
+        self.metrics.get(&group).map_or(0, Vec::len) <= voters / 2
     }
 
     fn records_of(&self, replica: &ReplicaMetrics) -> u64 {
@@ -139,13 +147,11 @@ impl Replicas {
                     unaccepted: Unaccepted::default(),
                 }
             });
-            match self.newest(*raft_group) {
-                Some(replica) => {
-                    let offset = offset.unwrap_or(replica.start);
-                    lag.records += replica.tail.0.saturating_sub(offset.max(replica.start).0);
-                    lag.trimmed += replica.start.0.saturating_sub(offset.0);
-                }
-                None => lag.silent_partitions += 1,
+            lag.silent_partitions += u32::from(self.lacks_majority(*raft_group, catalog));
+            if let Some(replica) = self.newest(*raft_group) {
+                let offset = offset.unwrap_or(replica.start);
+                lag.records += replica.tail.0.saturating_sub(offset.max(replica.start).0);
+                lag.trimmed += replica.start.0.saturating_sub(offset.0);
             }
         }
         lags.into_values().collect()
@@ -169,7 +175,8 @@ impl Replicas {
                     members: members_of(&group).unwrap_or(0),
                     records: waiting + locked + failed,
                     trimmed: 0,
-                    silent_partitions: topic.groups.iter().filter(|it| self.newest(**it).is_none()).count() as u32,
+                    silent_partitions: topic.groups.iter().filter(|it| self.lacks_majority(**it, catalog)).count()
+                        as u32,
                     queue: Some(QueueCounts { waiting, locked, failed }),
                     unaccepted,
                 });
@@ -244,7 +251,10 @@ impl Monitoring<'_> {
         let keeper = self.keeper_of_offsets().filter(|_| with_consumers);
         let asked = up.iter().map(|node| self.holdings_of(*node, Some(*node) == keeper));
         let (mut replicas, mut consumers) = (Replicas::default(), Vec::new());
-        for holdings in join_all(asked).await.into_iter().flatten() {
+        let mut has_offsets = !self.has_coordinator();
+        for (node, holdings) in up.iter().zip(join_all(asked).await) {
+            let Some(holdings) = holdings else { continue };
+            has_offsets |= Some(*node) == keeper;
             replicas.add(holdings.replicas);
             replicas.gaps.extend(holdings.gaps);
             replicas.archived_bytes.extend(holdings.archived_bytes);
@@ -266,7 +276,11 @@ impl Monitoring<'_> {
             let queues = replicas.queue_lags(&catalog, |name| members.get(name).copied());
             lags.extend(queues.into_iter().filter(|lag| self.service.queues().may_see_queue(&lag.group, &lag.topic)));
         }
-        ClusterFigures { topics, lags }
+        // Any partition may have a share group's queue.
+        let starting = self.starting_partitions();
+        let is_reported = |group: &GroupId| starting.contains(group) || !replicas.lacks_majority(*group, &catalog);
+        let mut groups = catalog.topics().filter(|topic| sees(&topic.name)).flat_map(|topic| topic.groups.iter());
+        ClusterFigures { topics, lags, has_all_groups: has_offsets && groups.all(is_reported) }
     }
 
     /// Asks in this node's own name. What the caller may not see is left out afterwards.
@@ -376,8 +390,8 @@ mod tests {
             silent_partitions,
             queue: None,
         };
-        assert_eq!(replicas.lags_of(&group, &*catalog().await), [lag("t", 4 + 20, 4, 1), lag("u", 0, 0, 0)]);
+        assert_eq!(replicas.lags_of(&group, &*catalog().await), [lag("t", 4 + 20, 4, 2), lag("u", 0, 0, 1)]);
         let new = GroupOffsets { offsets: [(GroupId(2), None)].into(), ..group };
-        assert_eq!(replicas.lags_of(&new, &*catalog().await), [lag("t", 20, 0, 0)], "it has missed nothing");
+        assert_eq!(replicas.lags_of(&new, &*catalog().await), [lag("t", 20, 0, 1)], "it has missed nothing");
     }
 }

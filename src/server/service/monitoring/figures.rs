@@ -179,7 +179,7 @@ impl Monitoring<'_> {
             moving: catalog.moving().count() as u64,
             mirrors: self.service.mirrors().figures(catalog),
             archive: self.service.archives().figures(),
-            compaction_stuck: self.service.topics().stuck_compactions().len() as u64,
+            compaction_stuck: self.raised_count(super::ProblemKind::CompactionStuck) as u64,
             ..PartitionFigures::default()
         };
         for partition in catalog.partitions() {

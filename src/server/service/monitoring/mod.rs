@@ -4,7 +4,7 @@
 //! - `figures`, `named_figures` and `peer_figures`: this node's metrics; `cluster_figures`: those of all nodes.
 //! - `placement` and `recent_events`: for the web page.
 //!
-//! [`Monitoring`] owns the totals of past scrapes and the recent events, and proposes nothing. It calls these
+//! [`Monitoring`] owns the totals of past scrapes, the raised problems and the recent events, and proposes nothing. It calls these
 //! capabilities: `access`, `archives`, `backups`, `clients`, `consumer_groups`, `keys`, `nodes`, `queues`, `topics`.
 
 mod cluster_figures;
@@ -23,10 +23,11 @@ pub use named_figures::{NamedFigures, TopicHere};
 pub use peer_figures::PeerTiming;
 pub use placement::{PartitionPlacement, TopicPlacement};
 pub use problem::{AffectedLog, Problem, ProblemKind, Severity};
-pub use recent_events::{EventKind, Outage, RecentEvent};
+pub use recent_events::{EventKind, Fault, Outage, RecentEvent};
 pub use status::{ClientPorts, Scope, StatusReport};
 
 pub(super) use cluster_figures::NODE_TIMEOUT;
+pub(super) use problem::PARTITIONS_LISTED_MAX;
 pub(super) use status::zones;
 
 use super::Service;
@@ -47,6 +48,7 @@ pub(super) struct MonitoringState {
     /// Scrapes take turns: older numbers after newer ones would look like a restart.
     ledger: tokio::sync::Mutex<named_figures::Ledger>,
     recent_events: std::sync::Mutex<recent_events::RecentEvents>,
+    registry: problem::Registry,
     refused_clients: OnceAMinute,
     client_ports: std::sync::OnceLock<ClientPorts>,
 }

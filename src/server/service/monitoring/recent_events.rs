@@ -1,8 +1,13 @@
-//! Recent cluster events for the web page: node failures, leader changes, partition moves, created and deleted topics.
+//! Recent cluster events for the web page: node failures, slow disks, bad links, leader changes, partition moves, created
+//! and deleted topics.
 //!
-//! Each node finds them by comparing its catalog and its peer connections with those of the previous poll. It sends no
+//! Each node finds them by comparing its catalog, its connections and the nodes' health with the previous poll. It sends no
 //! requests for that, and visits the partitions only if the catalog has changed. An event has the time at which this node
 //! noticed it. Events are kept in memory, and filtered by the caller's permissions when they are read.
+
+mod faults;
+
+pub use faults::Fault;
 
 use super::Monitoring;
 use balsa_common::access::{Kind, Operation};
@@ -13,7 +18,7 @@ use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, Instant};
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// How long a starting node waits for a current catalog.
@@ -21,8 +26,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The oldest events are dropped beyond this many events, or this many topics and partitions in all of them.
 const EVENTS_MAX: usize = 100;
 const SUBJECTS_MAX: usize = 40_000;
-/// Leaders return to a restarted node one by one. Those events must not displace the outage that caused them.
-const LEADER_EVENTS_MAX: usize = 50;
+/// Leaders return to a restarted node one by one, and a fault may come and go. Those events must not displace an outage.
+const FREQUENT_EVENTS_MAX: usize = 50;
+/// For this long, a new partition without a leader is no problem.
+const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// An event that affects more topics or partitions shows only their number.
 const NAMED_MAX: usize = 3;
 
@@ -33,6 +40,8 @@ pub enum EventKind {
     NodeRemoved(NodeId),
     NodeDown(NodeId),
     NodeUp(NodeId),
+    FaultBegan(Fault),
+    FaultEnded(Fault),
     NodeVersion(NodeId, String),
     CatalogLeader(NodeId),
     TopicDeleted,
@@ -67,6 +76,9 @@ pub(super) struct RecentEvents {
     catalog: Option<Arc<Catalog>>,
     catalog_leader: Option<NodeId>,
     outages: BTreeMap<NodeId, Outage>,
+    faults: BTreeSet<Fault>,
+    /// The partitions that were just created, each with the time at which this node noticed it.
+    new_partitions: BTreeMap<GroupId, Instant>,
     /// Newest first.
     events: VecDeque<(TimestampMs, EventKind, Arc<[Subject]>)>,
 }
@@ -87,8 +99,13 @@ impl RecentEvents {
         let new_leader = leader.filter(|new| self.catalog_leader.replace(*new).is_some_and(|old| old != *new));
         let Some(before) = before.filter(|before| before.cluster().is_some()) else { return 0 };
 
-        let mut changes =
-            if before.revision() == catalog.revision() { Changes::new() } else { compare(&before, catalog) };
+        let mut changes = Changes::new();
+        self.new_partitions.retain(|_, since| since.elapsed() < FIRST_ELECTION_TIMEOUT);
+        if before.revision() != catalog.revision() {
+            changes = compare(&before, catalog);
+            let added = catalog.groups_changed_since(&before).into_iter().filter(|it| before.partition(*it).is_none());
+            self.new_partitions.extend(added.map(|group| (group, Instant::now())));
+        }
         let known = catalog.nodes().map(|node| node.id).filter(|node| before.node(*node).is_some());
         let connections = known.filter_map(|node| match (was_down.contains_key(&node), up.contains(&node)) {
             (true, true) => Some(EventKind::NodeUp(node)),
@@ -108,9 +125,10 @@ impl RecentEvents {
 
     fn push(&mut self, time: TimestampMs, kind: EventKind, subjects: Vec<Subject>) {
         self.events.push_front((time, kind, subjects.into()));
-        let leader_events =
-            self.events.iter().enumerate().filter(|(_, event)| matches!(event.1, EventKind::Leader { .. }));
-        let excess = leader_events.map(|(position, _)| position).nth(LEADER_EVENTS_MAX);
+        let frequent = self.events.iter().enumerate().filter(|(_, (_, kind, _))| {
+            matches!(kind, EventKind::Leader { .. } | EventKind::FaultBegan(_) | EventKind::FaultEnded(_))
+        });
+        let excess = frequent.map(|(position, _)| position).nth(FREQUENT_EVENTS_MAX);
         if let Some(position) = excess {
             self.events.remove(position);
         }
@@ -169,8 +187,10 @@ fn describe(kind: &EventKind, subjects: &[&Subject]) -> String {
     match kind {
         EventKind::NodeJoined(node) => format!("node {node} joined"),
         EventKind::NodeRemoved(node) => format!("node {node} was removed"),
-        EventKind::NodeDown(node) => format!("node {node} is down"),
-        EventKind::NodeUp(node) => format!("node {node} is up"),
+        EventKind::NodeDown(node) => format!("node {node} became unreachable"),
+        EventKind::NodeUp(node) => format!("node {node} is reachable again"),
+        EventKind::FaultBegan(fault) => fault.beginning(),
+        EventKind::FaultEnded(fault) => fault.end(),
         EventKind::NodeVersion(node, version) => format!("node {node} now runs version {version}"),
         EventKind::CatalogLeader(node) => format!("node {node} is the new metadata leader"),
         EventKind::TopicDeleted => format!("deleted {names}"),
@@ -222,11 +242,25 @@ impl<'a> Monitoring<'a> {
             let seen: Vec<&Subject> = by_topic.filter(|same| sees(&same[0].0)).flatten().collect();
             let is_visible = match kind {
                 EventKind::MoveStarted { .. } | EventKind::MoveFinished | EventKind::CatalogLeader(_) => sees_all,
+                EventKind::FaultBegan(Fault::SlowNode(_)) | EventKind::FaultEnded(Fault::SlowNode(_)) => sees_all,
                 _ => subjects.is_empty() || !seen.is_empty(),
             };
             is_visible.then(|| RecentEvent { time, text: describe(&kind, &seen), kind })
         });
         visible.collect()
+    }
+
+    /// The new partitions that may still be electing their first leader, and have all their nodes for it.
+    #[must_use]
+    pub fn starting_partitions(self) -> BTreeSet<GroupId> {
+        if self.events().catalog.is_some() {
+            self.poll_events();
+        }
+        let (catalog, up) = (self.router.catalog(), self.service.up());
+        let has_all_nodes = |group: &GroupId| {
+            catalog.partition(*group).is_some_and(|it| it.members.nodes().iter().all(|node| up.contains(node)))
+        };
+        self.events().new_partitions.keys().copied().filter(has_all_nodes).collect()
     }
 
     /// `None` if the node was reachable at the last poll.
@@ -235,16 +269,15 @@ impl<'a> Monitoring<'a> {
         self.events().outages.get(&node).copied()
     }
 
-    fn poll_events(self) {
+    pub(super) fn poll_events(self) {
         // Locked first, so that concurrent polls cannot record an older state after a newer one.
         let mut events = self.events();
         let (catalog, leader) = (self.router.catalog(), self.router.leader_node(GroupId::CATALOG));
-        self.service.metrics().leader_changes.add(events.update(
-            &catalog,
-            &self.service.up(),
-            leader,
-            self.service.clock().now(),
-        ) as u64);
+        let now = self.service.clock().now();
+        for kind in faults::update(&mut events.faults, &self.service.health()) {
+            events.push(now, kind, Vec::new());
+        }
+        self.service.metrics().leader_changes.add(events.update(&catalog, &self.service.up(), leader, now) as u64);
     }
 
     fn events(self) -> MutexGuard<'a, RecentEvents> {
@@ -305,7 +338,7 @@ mod tests {
         assert_eq!(before.map(|outage| outage.map(|it| it.is_exact)), [None, Some(true), Some(false)]);
         stub.clock.set_skew_ms(60_000);
         stub.reach(&[3]);
-        assert_eq!(texts(&stub.service), ["node 2 is down", "node 3 is up"]);
+        assert_eq!(texts(&stub.service), ["node 2 became unreachable", "node 3 is reachable again"]);
         assert_eq!(outages(), [None, before[1], None]);
     }
 

@@ -4,11 +4,14 @@ mod groups;
 mod health;
 mod ports;
 mod problems;
+mod reach;
 mod transactions;
 pub(in crate::service) mod zones;
 
+pub(super) use health::SLOW_SYNC_MS;
 pub use ports::ClientPorts;
 
+use super::problem::listed;
 use super::Monitoring;
 use crate::hop::Hop;
 use crate::service::Problem;
@@ -18,16 +21,18 @@ use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::usage::Usage;
 use balsa_group::replica::Role;
 use balsa_state::catalog::Catalog;
-use futures::future::join_all;
-use std::collections::BTreeMap;
+use futures::future::{join_all, OptionFuture};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at, Instant};
 
 /// How long the other nodes may take to add what they see to a status.
 const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// A majority whose disks hang confirms no catalog, but does not fail at once either.
-const CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
+/// A status is needed most when something hangs, so no wait for another node lasts beyond this time from its start.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(1_600);
 /// Partitions that are looked at before others have a turn: appends would wait for all of a thousand.
 const PARTITIONS_PER_TURN: usize = 128;
 
@@ -64,6 +69,7 @@ impl<'a> Monitoring<'a> {
     where
         F: Future<Output = Option<StatusReport>>,
     {
+        let deadline = Instant::now() + STATUS_TIMEOUT;
         let catalog = match scope {
             // Without a majority, what this node sees is what an operator needs to see.
             Scope::Newest => match timeout(CATALOG_TIMEOUT, self.router.fresh_catalog()).await {
@@ -89,40 +95,49 @@ impl<'a> Monitoring<'a> {
         if !nodes_only {
             reported.extend(self.replica_problems(catalog, &driver, &up));
             reported.extend(self.port_problems(catalog));
-            if asks {
-                reported.extend(zones::problems(catalog).await);
-                reported.extend(self.service.nodes().unplaceable(catalog).await);
-                #[cfg(not(madsim))]
-                reported.extend(Box::pin(self.service.schemas().problem()).await);
-            }
         }
         let reachable = up.iter().filter(|(_, up)| asks && **up).map(|(node, _)| *node);
         let asked = reachable.map(|node| timeout(OTHERS_TIMEOUT, ask(self.service.hop(node))));
-        // This takes every committed offset, so the web page, which polls, goes without.
-        let of_groups = async {
-            match scope == Scope::Newest && !nodes_only {
-                true => Box::pin(self.group_problems(catalog)).await,
+        let gathered = async {
+            match asks && !nodes_only {
+                true => Box::pin(self.gathered_problems(catalog, scope, deadline)).await,
                 false => Vec::new(),
             }
         };
-        let (others, of_groups) = futures::future::join(join_all(asked), of_groups).await;
-        reported.extend(of_groups);
+        let (others, gathered) = futures::future::join(join_all(asked), gathered).await;
+        reported.extend(gathered);
+        let mut reached_by_others = BTreeSet::new();
         for other in others.into_iter().flatten().flatten() {
-            for problem in other.problems {
-                if problem.kind.definition().is_local && !reported.contains(&problem) {
-                    reported.push(problem);
-                }
-            }
+            reported.extend(other.problems.into_iter().filter(|problem| problem.kind.definition().is_local));
+            reached_by_others.extend(other.status.nodes.iter().filter(|it| it.state == NodeState::Up).map(|it| it.id));
             merge(&mut nodes, &mut partitions, other.status);
         }
         for leader in partitions.iter().filter_map(|partition| partition.leader.as_ref()) {
             nodes.iter_mut().filter(|node| node.id == leader.node).for_each(|node| node.leads += 1);
         }
-        let mut problems = self.cluster_problems(catalog, &nodes, &partitions, &driver.full);
-        problems.append(&mut reported);
+        let unreached = self.unreached(catalog, &nodes, &reached_by_others);
+        let problems =
+            listed([self.cluster_problems(catalog, unreached, &partitions, &driver.full), reported].concat());
         let cluster_id = catalog.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
         let status = ClusterStatus::new(cluster_id, nodes, partitions, catalog.revision(), self.service.node());
         StatusReport { status, problems }
+    }
+
+    /// The problems that take a walk over all partitions or further requests. Only the node that merges looks for them.
+    async fn gathered_problems(self, catalog: &Catalog, scope: Scope, deadline: Instant) -> Vec<Problem> {
+        let of_zones = zones::problems(catalog).await;
+        let of_placement = timeout_at(deadline, self.service.nodes().unplaceable(catalog));
+        let of_schemas = async {
+            #[cfg(not(madsim))]
+            return self.service.schemas().problem().await;
+            #[cfg(madsim)]
+            None
+        };
+        // This takes every committed offset, so the web page, which polls, goes without.
+        let of_groups = OptionFuture::from((scope == Scope::Newest).then(|| self.group_problems(catalog)));
+        let (of_placement, of_schemas, of_groups) = futures::join!(of_placement, of_schemas, of_groups);
+        let found = [of_placement.ok(), Some(Vec::from_iter(of_schemas)), of_groups];
+        of_zones.into_iter().chain(found.into_iter().flatten().flatten()).collect()
     }
 
     /// All partitions, as this node sees them.

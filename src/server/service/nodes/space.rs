@@ -2,6 +2,7 @@
 
 use super::Nodes;
 use crate::router::Router;
+use crate::service::monitoring::PARTITIONS_LISTED_MAX;
 use crate::service::{Cause, Problem, ProblemKind, ServiceError, Target};
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_peers::Piece;
@@ -15,8 +16,6 @@ use tokio::time::timeout;
 
 /// How long a leader may take to say how large its log is.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Partitions without room that a status names.
-const NAMED_MAX: usize = 3;
 
 impl Router {
     /// Bytes that can come to the nodes' disks before the reserve is reached, which is taken to be this node's. One that
@@ -76,7 +75,7 @@ impl Nodes<'_> {
             let is_short = partition.kind() == TopicKind::Records && nodes.len() < wanted;
             partition.plan.wanted.is_none() && (is_short || nodes.iter().any(goes))
         };
-        let waiting: Vec<_> = catalog.partitions().filter(waits).take(NAMED_MAX).collect();
+        let waiting: Vec<_> = catalog.partitions().filter(waits).take(PARTITIONS_LISTED_MAX).collect();
         if waiting.is_empty() {
             return Vec::new();
         }

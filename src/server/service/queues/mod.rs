@@ -34,7 +34,7 @@ use super::{Agreed, Cause, Service, ServiceError, Target};
 use crate::once_a_minute::OnceAMinute;
 use crate::router::{RouteError, Router};
 use balsa_common::access::{Kind, Operation};
-use balsa_common::ids::{GroupId, Offset};
+use balsa_common::ids::Offset;
 use balsa_common::limits::QUEUE_REASON_BYTES_MAX;
 use balsa_common::results::Rejection;
 use balsa_group::driver::{Append, CommandError, Leadership, Waiter};
@@ -42,8 +42,8 @@ use balsa_state::partition::{Ack, AckType, Delivery, Holder, QueueChange, QueueC
 use balsa_state::proposal::Proposal;
 use futures::future::{BoxFuture, FutureExt};
 use opening::with_defaults;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use tokio::sync::oneshot;
 use upkeep::ActiveQueues;
 
@@ -71,7 +71,6 @@ pub struct WorkQueues<'a> {
 pub(super) struct WorkQueuesState {
     active_queues: ActiveQueues,
     failed_dead_letters: OnceAMinute,
-    large_bookkeeping: Mutex<BTreeMap<GroupId, u64>>,
 }
 
 impl Service {
@@ -139,15 +138,6 @@ impl WorkQueues<'_> {
         check_acks(acks, true)?;
         let reason = reason[reason.ceil_char_boundary(reason.len().saturating_sub(QUEUE_REASON_BYTES_MAX))..].into();
         unless_missing(self.change_queue(group, target, QueueChange::Explain { holder, offsets, reason }).await)
-    }
-
-    /// The partitions that this node leads and in which locks and acknowledgements take much space, each with the bytes.
-    pub(in crate::service) fn large_bookkeeping(self) -> BTreeMap<GroupId, u64> {
-        self.state.large_bookkeeping.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub fn set_large_bookkeeping(self, bytes: BTreeMap<GroupId, u64>) {
-        *self.state.large_bookkeeping.lock().unwrap_or_else(PoisonError::into_inner) = bytes;
     }
 
     /// Releases the records that a holder has at the time of the call, if this node leads the partition. Locks that this

@@ -23,14 +23,6 @@ pub struct CompactionMarks {
     pub horizon: Offset,
 }
 
-/// What this node's compaction task reports, by partition.
-#[derive(Default)]
-pub(super) struct Reports {
-    stuck: BTreeMap<GroupId, String>,
-    short_of_space: BTreeMap<GroupId, String>,
-    grown_bytes: BTreeMap<GroupId, u64>,
-}
-
 impl Target {
     /// Refuses a valid batch if the topic is compacted and a record has no key.
     pub(in crate::service) fn check_keys(&self, batch: &Bytes) -> Result<(), Cause> {
@@ -107,34 +99,17 @@ impl Topics<'_> {
         }
     }
 
-    /// The partitions that this node leads and cannot compact, each with the reason.
-    #[must_use]
-    pub(crate) fn stuck_compactions(self) -> BTreeMap<GroupId, String> {
-        self.compaction_reports().stuck.clone()
-    }
-
-    /// The partitions that this node leads, and whose next pass may not fit on the disks; each with the figures.
-    #[must_use]
-    pub(crate) fn compactions_short_of_space(self) -> BTreeMap<GroupId, String> {
-        self.compaction_reports().short_of_space.clone()
-    }
-
-    pub fn set_compaction_problems(self, stuck: BTreeMap<GroupId, String>, short_of_space: BTreeMap<GroupId, String>) {
-        let mut reports = self.compaction_reports();
-        (reports.stuck, reports.short_of_space) = (stuck, short_of_space);
-    }
-
     /// The bytes that this node's passes have added to a partition.
     #[must_use]
     pub(crate) fn compaction_growth(self, group: GroupId) -> u64 {
-        self.compaction_reports().grown_bytes.get(&group).copied().unwrap_or_default()
+        self.grown_bytes().get(&group).copied().unwrap_or_default()
     }
 
     pub fn add_compaction_growth(self, group: GroupId, bytes: u64) {
-        *self.compaction_reports().grown_bytes.entry(group).or_default() += bytes;
+        *self.grown_bytes().entry(group).or_default() += bytes;
     }
 
-    fn compaction_reports(&self) -> MutexGuard<'_, Reports> {
-        self.state.compactions.lock().unwrap_or_else(PoisonError::into_inner)
+    fn grown_bytes(&self) -> MutexGuard<'_, BTreeMap<GroupId, u64>> {
+        self.state.compaction_growth.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -23,10 +23,22 @@ pub struct Definition {
     pub text: &'static str,
     /// Empty if the text already says what to do.
     pub advice: &'static str,
+    /// For a kind that follows from unreachable nodes: the template to use if they may be running.
+    pub doubtful_text: Option<&'static str>,
+    /// A status does not stop at the first few partitions, because each may need its own remedy.
+    pub lists_all_partitions: bool,
 }
 
-const WARNING: Definition =
-    Definition { name: "", severity: Severity::Warning, is_public: false, is_local: false, text: "", advice: "" };
+const WARNING: Definition = Definition {
+    name: "",
+    severity: Severity::Warning,
+    is_public: false,
+    is_local: false,
+    text: "",
+    advice: "",
+    doubtful_text: None,
+    lists_all_partitions: false,
+};
 const CRITICAL: Definition = Definition { severity: Severity::Critical, ..WARNING };
 const NOTE: Definition = Definition { severity: Severity::Note, ..WARNING };
 
@@ -40,6 +52,9 @@ impl Definition {
     }
 }
 
+/// Replaces the advice of a doubtful problem.
+pub(super) const ASK_ANOTHER_NODE: &str =
+    "Run `balsa status --servers ADDRESS` for another node before you restart or replace any.";
 const MOVING: &str = "Do not stop a node until the new replicas have caught up.";
 const MOVE_BLOCKED: &str =
     "Start or replace that node, free disk space on it, or choose other nodes with `balsa partition move`.";
@@ -51,7 +66,7 @@ const LOST: &str =
 
 macro_rules! kinds {
     ($($kind:ident = $name:literal, $base:expr => { $($field:ident: $value:expr,)* })*) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum ProblemKind {
             $($kind,)*
         }
@@ -70,8 +85,13 @@ macro_rules! kinds {
 }
 
 kinds! {
+    NodeInMinority = "node_in_minority", CRITICAL.public() => {
+        text: "node {node} reaches no majority, and may be the one that is cut off; its figures are at least {age} old",
+        advice: ASK_ANOTHER_NODE,
+    }
     NodeUnreachable = "node_unreachable", WARNING.public() => {
         text: "node {node} is unreachable from node {peer}",
+        doubtful_text: Some("node {node} is unreachable from node {peer}"),
         advice: "Check its log and start it; it catches up automatically. If its disk is lost, run `balsa node \
                  replace`.",
     }
@@ -98,8 +118,7 @@ kinds! {
                {node} --undo`",
     }
     LinkCut = "link_cut", WARNING.public() => {
-        text: "the link between nodes {node} and {peer} is cut; nodes that reach both relay between them, and lead \
-               where they have a replica",
+        text: "the link between nodes {node} and {peer} is cut; both are running, and other nodes lead where they can",
         advice: DEGRADED,
     }
     NodesSeparated = "nodes_separated", CRITICAL.public() => {
@@ -145,20 +164,24 @@ kinds! {
         text: "the cluster metadata has no leader: topics cannot be created or changed",
         advice: "If this lasts more than a few seconds, start the nodes that are down. Appends and reads do not \
                  depend on it.",
+        doubtful_text: Some("the cluster metadata has no leader that this node reaches"),
     }
     PartitionsLeaderless = "partitions_leaderless", CRITICAL => {
         text: "{count} of {total} partitions have no leader",
         advice: "An election takes a second or two. If this lasts, they have no majority: start the nodes that are \
                  down.",
+        doubtful_text: Some("{count} of {total} partitions have no leader that this node reaches"),
     }
     UnderReplicated = "under_replicated", WARNING => {
         text: "{count} of {total} partitions have a replica that is down",
         advice: "Another failure may make them unavailable. Do not stop another node.",
+        doubtful_text: Some("{count} of {total} partitions have a replica that this node cannot reach"),
     }
     NoMajority = "no_majority", CRITICAL => {
         text: "{log} has no majority without its replicas on nodes {nodes}: start these nodes with their data \
                directories; if the data is lost, `balsa partition recover {log}` recovers from the remaining \
                replicas",
+        doubtful_text: Some("{log} has no majority without nodes {nodes}, which this node cannot reach"),
     }
     PartitionsMoving = "partitions_moving", WARNING => {
         text: "{count} of {total} partitions are being reassigned",
@@ -174,6 +197,7 @@ kinds! {
     MoveTargetUnreachable = "move_target_unreachable", WARNING => {
         text: "the reassignment of {log} waits for node {node}, which is unreachable",
         advice: MOVE_BLOCKED,
+        doubtful_text: Some("the reassignment of {log} needs node {node}, which this node cannot reach"),
     }
     MoveTargetLost = "move_target_lost", WARNING => {
         text: "the reassignment of {log} waits for node {node}, which was declared lost",
@@ -218,6 +242,7 @@ kinds! {
     RecordsLost = "records_lost", CRITICAL.local() => {
         text: "node {node} has lost records of {log} between offsets {start} and {end}: {detail}",
         advice: LOST,
+        lists_all_partitions: true,
     }
     MetadataEntriesLost = "metadata_entries_lost", CRITICAL.local() => {
         text: "node {node} has lost log entries of the cluster metadata: {detail}",
@@ -249,19 +274,23 @@ kinds! {
         text: "node {node} took its replica of {log} offline: its state diverged from the majority's at log index \
                {index}",
         advice: "The replica is rebuilt. Do not stop another node until then, and test that machine's memory.",
+        lists_all_partitions: true,
     }
     StateMismatch = "state_mismatch", CRITICAL.local() => {
         text: "the state of {log} differs between nodes {node} and {peer}, and no third replica can break the tie",
         advice: "Start the nodes that are down. If that does not resolve it, stop the node that you do not trust.",
+        lists_all_partitions: true,
     }
     NoAgreedState = "no_agreed_state", CRITICAL.local() => {
         text: "{log} is offline on node {node}: no majority of replicas agrees on the state at log index {index} \
                ({detail})",
         advice: "Restart the nodes that host it, one at a time. Each rebuilds its state from the log.",
+        lists_all_partitions: true,
     }
     FilesQuarantined = "files_quarantined", NOTE.local() => {
         text: "node {node} has quarantined a replica of {log} whose state diverged at log index {index}; please \
                report this, then empty `evidence/` in its data directory",
+        lists_all_partitions: true,
     }
     ConsumerGroupsNearlyFull = "consumer_groups_nearly_full", WARNING.local() => {
         text: "consumer group storage is nearly full, and new groups will be rejected; free space with `balsa \

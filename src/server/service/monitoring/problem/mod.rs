@@ -3,36 +3,15 @@
 //! Text, advice, severity and visibility follow from the kind.
 
 mod kinds;
-#[cfg(any(test, feature = "test-util"))]
-impl Problem {
-    /// A problem that has every field.
-    pub fn sample(kind: ProblemKind) -> Problem {
-        Problem {
-            kind,
-            node: Some(NodeId(1)),
-            peer: Some(NodeId(2)),
-            nodes: vec![NodeId(3), NodeId(4)],
-            log: Some(AffectedLog::Partition { topic: "secret".into(), partition: 0 }),
-            zone: "a".into(),
-            count: Some(5),
-            total: Some(6),
-            bytes: Some(7),
-            start: Some(Offset(0)),
-            end: Some(Offset(9)),
-            index: Some(LogIndex(10)),
-            age_ms: Some(11),
-            detail: "secret {node}".into(),
-        }
-    }
-}
-
+mod registry;
 #[cfg(test)]
 mod tests;
 
 pub use kinds::{ProblemKind, Severity};
+pub(in crate::service) use registry::{listed, Registry, PARTITIONS_LISTED_MAX};
 
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset};
-use balsa_common::telemetry::listed;
+use balsa_common::telemetry;
 use balsa_state::catalog::{Catalog, CatalogPartition};
 use std::fmt;
 
@@ -56,6 +35,8 @@ pub struct Problem {
     pub age_ms: Option<u64>,
     /// The underlying error, the owner of a transaction or a list of names, as prose.
     pub detail: String,
+    /// The nodes that this one cannot reach may be running. It matters only for kinds that follow from them.
+    pub is_doubtful: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +79,7 @@ impl Problem {
             index: None,
             age_ms: None,
             detail: String::new(),
+            is_doubtful: false,
         }
     }
 
@@ -117,6 +99,16 @@ impl Problem {
         (count > 0).then(|| Problem { count: Some(count as u64), total: Some(total as u64), ..Problem::new(kind) })
     }
 
+    /// Empty if the text already says what to do.
+    #[must_use]
+    pub fn advice(&self) -> &'static str {
+        self.doubtful_text().map_or(self.kind.definition().advice, |_| kinds::ASK_ANOTHER_NODE)
+    }
+
+    fn doubtful_text(&self) -> Option<&'static str> {
+        self.kind.definition().doubtful_text.filter(|_| self.is_doubtful)
+    }
+
     fn field(&self, name: &str) -> Option<String> {
         Some(match (name, &self.log) {
             ("log", Some(AffectedLog::Partition { topic, partition })) => format!("{topic}/{partition}"),
@@ -125,7 +117,7 @@ impl Problem {
             ("topic", Some(AffectedLog::Partition { topic, .. })) => topic.clone(),
             ("node", _) => self.node?.to_string(),
             ("peer", _) => self.peer?.to_string(),
-            ("nodes", _) => listed(&self.nodes),
+            ("nodes", _) => telemetry::listed(&self.nodes),
             ("zone", _) => self.zone.clone(),
             ("count", _) => self.count?.to_string(),
             ("total", _) => self.total?.to_string(),
@@ -146,7 +138,7 @@ impl Problem {
 /// Replaces each `{field}` in the text of the problem's kind. Braces in a field's value stay as they are.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (head, mut fields) = split_template(self.kind.definition().text);
+        let (head, mut fields) = split_template(self.doubtful_text().unwrap_or(self.kind.definition().text));
         f.write_str(head)?;
         fields
             .try_for_each(|(field, following)| write!(f, "{}{following}", self.field(field).as_deref().unwrap_or("?")))
@@ -157,4 +149,28 @@ impl fmt::Display for Problem {
 fn split_template(template: &str) -> (&str, impl Iterator<Item = (&str, &str)>) {
     let mut parts = template.split('{');
     (parts.next().unwrap_or_default(), parts.filter_map(|part| part.split_once('}')))
+}
+
+#[cfg(any(test, feature = "test-util"))]
+impl Problem {
+    /// A problem that has every field.
+    pub fn sample(kind: ProblemKind) -> Problem {
+        Problem {
+            kind,
+            node: Some(NodeId(1)),
+            peer: Some(NodeId(2)),
+            nodes: vec![NodeId(3), NodeId(4)],
+            log: Some(AffectedLog::Partition { topic: "secret".into(), partition: 0 }),
+            zone: "a".into(),
+            count: Some(5),
+            total: Some(6),
+            bytes: Some(7),
+            start: Some(Offset(0)),
+            end: Some(Offset(9)),
+            index: Some(LogIndex(10)),
+            age_ms: Some(11),
+            detail: "secret {node}".into(),
+            is_doubtful: false,
+        }
+    }
 }

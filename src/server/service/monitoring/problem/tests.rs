@@ -8,7 +8,7 @@ fn samples() -> impl Iterator<Item = Problem> {
 
 #[test]
 fn every_field_of_a_text_exists_and_its_value_is_not_expanded_again() {
-    for problem in samples() {
+    for problem in samples().chain(samples().map(|problem| Problem { is_doubtful: true, ..problem })) {
         assert!(!problem.to_string().contains('?'), "{problem}");
     }
     assert_eq!(Problem::sample(ProblemKind::Other).to_string(), "secret {node}");

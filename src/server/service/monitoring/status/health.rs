@@ -5,7 +5,7 @@ use balsa_common::ids::NodeId;
 use balsa_peers::health::{HealthTable, LinkFault};
 
 /// A disk that is no worse than the others is named from this sync time on.
-const SLOW_SYNC_MS: u32 = 400;
+pub(in crate::service::monitoring) const SLOW_SYNC_MS: u32 = 400;
 
 pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
     let mut problems = Vec::from_iter(health.demoted.iter().map(|node| Problem::of_node(Kind::NodeDemoted, *node)));

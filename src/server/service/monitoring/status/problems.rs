@@ -1,9 +1,10 @@
-//! Detects the problems that a status reports.
+//! Derives problems from the present state of the catalog, the nodes and the replicas.
 
+use super::reach::Unreached;
 use crate::router::Leader;
 use crate::service::monitoring::Monitoring;
-use crate::service::{AffectedLog, Problem, ProblemKind as Kind};
-use balsa_client::{NodeState, NodeStatus, PartitionStatus};
+use crate::service::{Problem, ProblemKind as Kind};
+use balsa_client::PartitionStatus;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_group::driver::DriverStatus;
 use balsa_group::host::{DamagedReplica, Differing, LostRange};
@@ -11,7 +12,7 @@ use balsa_group::quarantine::DivergenceKind;
 use balsa_state::catalog::{balance, Catalog, CatalogPartition, IndexCheck};
 use std::collections::BTreeMap;
 
-/// The most partitions that are listed for one kind of problem.
+/// The most share groups that a problem names.
 const NAMED_MAX: usize = 3;
 
 impl Monitoring<'_> {
@@ -19,20 +20,29 @@ impl Monitoring<'_> {
     pub(super) fn cluster_problems(
         self,
         catalog: &Catalog,
-        nodes: &[NodeStatus],
+        unreached: Unreached,
         partitions: &[PartitionStatus],
         full: &[NodeId],
     ) -> Vec<Problem> {
-        let down: Vec<NodeId> = nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| node.id).collect();
+        let (Unreached { nodes: down, minority, may_be_running }, mut problems) = (unreached, Vec::new());
+        if !catalog.supports(self.router.floor()) {
+            let nodes = self.service.nodes().holding_back(catalog);
+            problems.push(Problem { nodes, ..Problem::new(Kind::UpgradeIncomplete) });
+        }
         let unreachable =
             |node| Problem { peer: Some(self.service.node()), ..Problem::of_node(Kind::NodeUnreachable, node) };
-        let mut problems: Vec<Problem> = down.iter().copied().map(unreachable).collect();
+        problems.extend(minority.into_iter().chain(down.iter().copied().map(unreachable)));
         problems.extend(full.iter().map(|node| Problem::of_node(Kind::DiskFull, *node)));
         problems.extend(super::health::problems(&self.service.health()));
         if self.router.leader(GroupId::CATALOG) == Leader::Nobody {
             problems.push(Problem::new(Kind::MetadataLeaderless));
         }
-        let leaderless = partitions.iter().filter(|partition| partition.leader.is_none());
+        let starting = self.starting_partitions();
+        let is_starting = |partition: &PartitionStatus| {
+            let group = catalog.topic(&partition.topic).and_then(|it| it.groups.get(partition.partition as usize));
+            group.is_some_and(|group| starting.contains(group))
+        };
+        let leaderless = partitions.iter().filter(|partition| partition.leader.is_none() && !is_starting(partition));
         problems.extend(Problem::counted(Kind::PartitionsLeaderless, leaderless.count(), partitions.len()));
         let degraded = partitions.iter().filter(|partition| partition.replicas.iter().any(|node| down.contains(node)));
         problems.extend(Problem::counted(Kind::UnderReplicated, degraded.count(), partitions.len()));
@@ -45,21 +55,20 @@ impl Monitoring<'_> {
             let limit = catalog.copy_limit().filter(|_| catalog.moving().next().is_some());
             problems.extend(limit.map(|limit| Problem { bytes: Some(limit), ..Problem::new(Kind::CopiesThrottled) }));
             problems.extend(catalog.catalog_group().plan.wanted.is_some().then(|| Problem::new(Kind::MetadataMoving)));
-            problems.extend(catalog.moving().filter_map(|it| blocked_move(catalog, it, &down, full)).take(NAMED_MAX));
+            problems.extend(catalog.moving().filter_map(|it| blocked_move(catalog, it, &down, full)));
             // A node behind a bad link still runs, and a recovery would discard its records.
             let (health, here) = (self.service.health(), self.service.node());
             let is_stopped = |node: &NodeId| !health.bad_links.contains_key(&(here.min(*node), here.max(*node)));
             let stopped = Vec::from_iter(down.iter().copied().filter(is_stopped));
-            problems.extend(catalog.partitions().filter_map(|it| lost_majority(it, &stopped)).take(NAMED_MAX));
+            problems.extend(catalog.partitions().filter_map(|it| lost_majority(it, &stopped)));
         }
         let held = self.service.queues().groups_without_author();
         if !held.is_empty() {
             let detail = balsa_common::telemetry::listed_up_to(NAMED_MAX, held.iter());
             problems.push(Problem { detail, ..Problem::new(Kind::DeadLettersWithoutAuthor) });
         }
-        if !catalog.supports(self.router.floor()) {
-            let nodes = self.service.nodes().holding_back(catalog);
-            problems.insert(0, Problem { nodes, ..Problem::new(Kind::UpgradeIncomplete) });
+        for problem in problems.iter_mut().filter(|problem| problem.kind.definition().doubtful_text.is_some()) {
+            problem.is_doubtful = may_be_running;
         }
         problems
     }
@@ -94,8 +103,7 @@ impl Monitoring<'_> {
         up: &BTreeMap<NodeId, bool>,
     ) -> Vec<Problem> {
         let (here, mut problems) = (self.service.node(), Vec::new());
-        let of =
-            |kind, raft_group| Problem { log: AffectedLog::of(catalog, raft_group), ..Problem::of_node(kind, here) };
+        let of = |kind, raft_group| self.replica_problem(kind, raft_group);
         for Differing { group, verdict, is_hosted, .. } in &driver.differing {
             let (kind, detail) = match verdict.kind {
                 _ if !is_hosted => (Kind::FilesQuarantined, String::new()),
@@ -104,31 +112,23 @@ impl Monitoring<'_> {
             };
             problems.push(Problem { index: Some(verdict.index), detail, ..of(kind, *group) });
         }
-        for DamagedReplica { group, reason, .. } in driver.damaged.iter().take(NAMED_MAX) {
+        for DamagedReplica { group, reason, .. } in &driver.damaged {
             let can_be_rebuilt = catalog.partition(*group).is_some_and(|it| it.members.voters.len() > 2);
             let kind = if can_be_rebuilt { Kind::ReplicaDamaged } else { Kind::ReplicaNeedsRecovery };
             problems.push(Problem { detail: reason.to_string(), ..of(kind, *group) });
         }
-        for (group, leader) in driver.forks.iter().take(NAMED_MAX) {
+        for (group, leader) in &driver.forks {
             problems.push(Problem { peer: Some(*leader), ..of(Kind::LogForked, *group) });
         }
-        for (group, detail) in self.service.topics().stuck_compactions().into_iter().take(NAMED_MAX) {
-            problems.push(Problem { detail, ..of(Kind::CompactionStuck, group) });
-        }
-        for (group, detail) in self.service.topics().compactions_short_of_space().into_iter().take(NAMED_MAX) {
-            problems.push(Problem { detail, ..of(Kind::CompactionShortOfSpace, group) });
-        }
-        for (group, detail) in self.service.queues().stuck_dead_letters().into_iter().take(NAMED_MAX) {
+        problems.extend(self.all_raised());
+        for (group, detail) in self.service.queues().stuck_dead_letters() {
             problems.push(Problem { detail, ..of(Kind::DeadLettersStuck, group) });
         }
-        for (group, name) in self.service.queues().stopped_queues().into_iter().take(NAMED_MAX) {
+        for (group, name) in self.service.queues().stopped_queues() {
             problems.push(Problem { detail: format!("{name:?}"), ..of(Kind::QueueStopped, group) });
         }
-        for (group, bytes) in self.service.queues().large_bookkeeping().into_iter().take(NAMED_MAX) {
-            problems.push(Problem { bytes: Some(bytes), ..of(Kind::QueueBookkeepingLarge, group) });
-        }
         problems.extend(self.service.clients().producer_problems(catalog.partitions().map(|it| it.group)));
-        for (group, detail) in self.service.indexes().troubles().into_iter().take(NAMED_MAX) {
+        for (group, detail) in self.service.indexes().troubles() {
             problems.push(Problem { detail, ..of(Kind::IndexBehind, group) });
         }
         for topic in catalog.indexed_topics() {
@@ -143,15 +143,17 @@ impl Monitoring<'_> {
         }
         problems.extend(self.service.mirrors().problems(catalog));
         problems.extend(self.service.archives().problems(catalog));
-        problems.extend(self.transaction_problems(catalog, NAMED_MAX));
+        problems.extend(self.transaction_problems(catalog));
         for (group, other) in &driver.doubts {
             // Both nodes report the same fields, so a merged status has the problem once.
             let (node, peer) = (Some(here.min(*other)), Some(here.max(*other)));
             problems.push(Problem { node, peer, ..of(Kind::StateMismatch, *group) });
         }
-        for (node, logs) in driver.fed.iter().filter(|(node, _)| up.get(node) == Some(&true)) {
-            let (peer, count) = (Some(here), Some(*logs as u64));
-            problems.push(Problem { peer, count, ..Problem::of_node(Kind::CatchingUp, *node) });
+        let (starting, mut counts) = (self.starting_partitions(), BTreeMap::new());
+        let fed = driver.fed.iter().filter(|(node, group)| up.get(node) == Some(&true) && !starting.contains(group));
+        fed.for_each(|(node, _)| *counts.entry(*node).or_default() += 1);
+        for (node, count) in counts {
+            problems.push(Problem { peer: Some(here), count: Some(count), ..Problem::of_node(Kind::CatchingUp, node) });
         }
         problems
     }

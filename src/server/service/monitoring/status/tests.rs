@@ -54,6 +54,10 @@ fn no_majority(partition: u32, without: u32) -> Problem {
     Problem { nodes: vec![NodeId(without)], ..of_t(NoMajority, partition) }
 }
 
+fn doubtful(problem: Problem) -> Problem {
+    Problem { is_doubtful: true, ..problem }
+}
+
 /// Name, leader, offsets and lags of each.
 fn partitions(status: &ClusterStatus) -> Vec<String> {
     let line = |it: &PartitionStatus| {
@@ -161,7 +165,7 @@ async fn nodes_that_are_down_or_full_are_named_with_what_follows_from_it() {
 async fn half_of_the_voters_are_no_majority_and_three_partitions_are_named() {
     let node = ServingNode::among(2).await;
     node.topic("t", 4, 2);
-    assert_eq!(of_kind(&node, NoMajority).await, [0, 1, 2].map(|partition| no_majority(partition, 2)));
+    assert_eq!(of_kind(&node, NoMajority).await, [0, 1, 2].map(|partition| doubtful(no_majority(partition, 2))));
 }
 
 #[tokio::test]
@@ -187,7 +191,7 @@ async fn a_partition_that_has_to_leave_and_finds_no_node_or_no_room_is_named() {
     let node = ServingNode::among(2).await;
     let group = node.topic("t", 1, 1)[0];
     set_mark(&node, 1, NodeMark::Draining);
-    assert_eq!(problems(&node).await[1], of_t(NoNodeForReplica, 0));
+    assert_eq!(of_kind(&node, NoNodeForReplica).await, [of_t(NoNodeForReplica, 0)]);
     node.reach(&[2]);
     assert_eq!(problems(&node).await.len(), 0, "a node that has not told of its disk may have room");
     let size = node.router.driver().stored_bytes(group).await.unwrap();
@@ -218,7 +222,7 @@ async fn what_one_node_alone_knows_reaches_every_status_once_also_in_the_sentenc
             differing(DivergenceKind::Condemned, false),
         ],
         doubts: vec![(GroupId::CATALOG, NodeId(2))],
-        fed: [(NodeId(2), 6), (NodeId(4), 1)].into(),
+        fed: Vec::from_iter((1..=6).map(|it| (NodeId(2), GroupId(it))).chain([(NodeId(4), group)])),
         ..DriverStatus::default()
     };
     let own = problems(&node).await;
@@ -251,8 +255,8 @@ async fn a_partition_with_too_few_replicas_is_named_until_a_node_is_there_for_it
     let node = ServingNode::among(2).await;
     node.topic("t", 1, 1);
     node.change(CatalogCommand::SetReplication { name: "t".into(), replication: 2 });
-    assert_eq!(problems(&node).await[1], of_t(NoNodeForReplica, 0));
-    assert_eq!(status(&node, Scope::Here, &[]).await.problems.len(), 1, "the node that gathers says it");
+    assert_eq!(of_kind(&node, NoNodeForReplica).await, [of_t(NoNodeForReplica, 0)]);
+    assert_eq!(status(&node, Scope::Here, &[]).await.problems.len(), 2, "the node that gathers says it");
     node.reach(&[2]);
     assert_eq!(problems(&node).await.len(), 0);
 }
@@ -319,7 +323,7 @@ async fn a_status_of_the_nodes_alone_names_no_state_that_differs_and_nothing_tha
     node.driver().status = DriverStatus {
         differing: vec![Differing { group, replica: replica(1, 1), verdict, is_hosted: true, is_to_go: false }],
         doubts: vec![(GroupId(99), NodeId(2))],
-        fed: [(NodeId(2), 1)].into(),
+        fed: vec![(NodeId(2), group)],
         free: [(NodeId(2), 0)].into(),
         ..DriverStatus::default()
     };
@@ -357,7 +361,10 @@ async fn three_partitions_are_named_that_find_no_node_and_three_that_wait() {
     assert_eq!(of_kind(&node, NoNodeForReplica).await, [], "they are on their way");
     set_mark(&node, 2, NodeMark::None);
     groups.iter().for_each(|group| node.place(*group, &[2]));
-    assert_eq!(of_kind(&node, MoveTargetUnreachable).await, [0, 1, 2].map(|it| blocked(MoveTargetUnreachable, it, 2)));
+    assert_eq!(
+        of_kind(&node, MoveTargetUnreachable).await,
+        [0, 1, 2].map(|it| doubtful(blocked(MoveTargetUnreachable, it, 2)))
+    );
 }
 
 #[tokio::test]
@@ -390,7 +397,7 @@ async fn a_node_tells_the_clusters_id_all_versions_and_its_own_usage_and_asks_on
     let node = ServingNode::among(2).await;
     let told = status(&node, Scope::Now, &[word_of(2, 0, (2, 1), None)]).await;
     assert_eq!(told.cluster_id, ClusterId([7; 16]).to_string());
-    assert_eq!(told.problems, ["node_unreachable"]);
+    assert_eq!(told.problems, ["node_in_minority", "node_unreachable"]);
     let (version, has_usage) = (registration(1, Level::NEWEST).version, Usage::of_this_process().is_some());
     let nodes = Vec::from_iter(told.nodes.iter().map(|it| (it.state, &*it.version, it.usage.is_some())));
     assert_eq!(nodes, [(NodeState::Up, &*version, has_usage), (NodeState::Down, &*version, false)]);
@@ -425,4 +432,57 @@ async fn the_keys_are_not_said_to_need_another_replica() {
     node.change(CatalogCommand::ReportMembers { group: KEYS, members, as_of: node.catalog().as_of() });
     assert_eq!(node.catalog().moving().count(), 0);
     assert_eq!(node.service.nodes().unplaceable(&node.catalog()).await, []);
+}
+
+#[tokio::test]
+async fn a_node_without_a_majority_says_since_when_and_advises_starting_or_recovering_nothing() {
+    let node = ServingNode::among(3).await;
+    node.topic("t", 1, 3);
+    node.reach(&[2]);
+    node.service.monitoring().poll_events();
+    node.clock.set_skew_ms(3_600_000);
+    node.router.peers().set_link(NodeId(2), None);
+    node.service.monitoring().poll_events();
+    node.clock.set_skew_ms(3_660_000);
+    let all = problems(&node).await;
+    assert_eq!((all[0].kind, all[0].age_ms.map(|ms| ms / 60_000)), (NodeInMinority, Some(1)));
+    assert!(all.iter().any(|problem| problem.kind == NoMajority));
+    for problem in &all {
+        assert_eq!(problem.advice(), all[0].advice(), "{problem}");
+        assert!(!problem.to_string().contains("recover"), "{problem}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_another_one_reaches_is_not_called_dead() {
+    let node = ServingNode::among(3).await;
+    node.reach(&[2]);
+    for (state, is_doubtful) in [(NodeState::Up, true), (NodeState::Down, false)] {
+        let mut word = word_of(2, 0, (1, 1), None);
+        word.nodes = vec![NodeStatus::new(NodeId(3), String::new(), state, String::new(), None)];
+        let all = report(&node, Scope::Now, &[word]).await.problems;
+        assert_eq!(Vec::from_iter(all.iter().map(|it| (it.kind, it.is_doubtful))), [(NodeUnreachable, is_doubtful)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_partition_is_a_problem_only_if_its_first_election_takes_long() {
+    let node = ServingNode::among(3).await;
+    node.reach(&[2, 3]);
+    node.service.monitoring().poll_events();
+    let group = node.leaderless_topic("t", 1, 3)[0];
+    node.driver().status.fed = vec![(NodeId(2), group)];
+    assert_eq!(problems(&node).await, []);
+    tokio::time::advance(Duration::from_secs(10)).await;
+    assert_eq!(status(&node, Scope::Now, &[]).await.problems, ["partitions_leaderless", "catching_up"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_waits_neither_for_a_catalog_nor_for_nodes_that_hang() {
+    let node = ServingNode::among(3).await;
+    node.reach(&[2, 3]);
+    let _unanswered = node.hold(|request| matches!(request, balsa_group::driver::DriverRequest::Tail { .. }));
+    let began = Instant::now();
+    let report = node.service.monitoring().status(Scope::Newest, false, |_| std::future::pending()).await;
+    assert_eq!((report.status.nodes.len(), began.elapsed() < Duration::from_secs(2)), (3, true));
 }

@@ -37,8 +37,8 @@ impl Monitoring<'_> {
         })
     }
 
-    /// The oldest transactions, each with the partition that it has held back longest.
-    pub(super) fn transaction_problems(self, catalog: &Catalog, count_max: usize) -> Vec<Problem> {
+    /// Oldest first, each with the partition that it has held back longest.
+    pub(super) fn transaction_problems(self, catalog: &Catalog) -> Vec<Problem> {
         let held = catalog.partitions().filter_map(|partition| {
             self.router.driver().look(partition.group, |view| match (view.role, &view.machine) {
                 (Role::Leader, MachineView::Partition(it)) => Some((self.oldest_blocker(it)?, partition, it.stable())),
@@ -49,7 +49,7 @@ impl Monitoring<'_> {
         held.sort_by_key(|(blocker, ..)| Reverse(blocker.age_ms));
         let mut named = BTreeSet::new();
         held.retain(|(blocker, ..)| named.insert(blocker.producer));
-        let problems = held.into_iter().take(count_max).map(|(blocker, partition, stable)| {
+        let problems = held.into_iter().map(|(blocker, partition, stable)| {
             let is_stuck = blocker.age_ms >= WARNING_AGE_MS;
             let kind = if is_stuck { ProblemKind::TransactionStuck } else { ProblemKind::TransactionOpen };
             let (start, age_ms, detail) = (Some(stable), Some(blocker.age_ms), self.owner_of(&blocker));
@@ -101,7 +101,7 @@ mod tests {
 
     fn kinds_after(node: &ServingNode, minutes: i64) -> Vec<ProblemKind> {
         node.clock.set_skew_ms(minutes * 60_000);
-        node.service.monitoring().transaction_problems(&node.catalog(), 3).iter().map(|problem| problem.kind).collect()
+        node.service.monitoring().transaction_problems(&node.catalog()).iter().map(|problem| problem.kind).collect()
     }
 
     #[tokio::test]
@@ -117,7 +117,7 @@ mod tests {
     async fn only_a_caller_who_may_describe_the_id_sees_it() {
         let node = with_transaction(true).await;
         node.clock.set_skew_ms(60_000);
-        let seen_by = |service: &Service| service.monitoring().transaction_problems(&node.catalog(), 3).remove(0);
+        let seen_by = |service: &Service| service.monitoring().transaction_problems(&node.catalog()).remove(0);
         assert_eq!(seen_by(&node.service).detail, "\"job\"");
         node.allow_ann(&[]);
         let hers = seen_by(&node.user("ann").await);
