@@ -151,9 +151,9 @@ pub const STREAM_APPENDS_INFLIGHT_MAX: usize = 4_096;
 pub const REQUEST_BATCHES_MAX: usize = 1_024;
 /// Bytes of batches in one answer of a read stream.
 pub const READ_RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// Records and headers, counted together, that one request of plain records may hold: in memory each takes a hundred
-/// bytes and more, however short it is.
-pub const PLAIN_PARTS_MAX: usize = 100_000;
+/// Elements in all lists of one gRPC request or JSON body, such as records and their headers. In memory each takes a
+/// hundred bytes and more, however short it is.
+pub const REQUEST_ELEMENTS_MAX: usize = 100_000;
 /// Longest that a read of plain records waits for one, in milliseconds.
 pub const PLAIN_READ_WAIT_MS_MAX: u32 = 60_000;
 /// Bytes of answers to reads one node holds for clients at a time; beyond this readers wait for room, a while.

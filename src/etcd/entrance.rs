@@ -3,9 +3,10 @@
 //! A starting node also forwards. It already accepts connections, etcd clients balance calls across all servers that
 //! do, and they never retry a refused write.
 
-use super::errors::{timed_out, to_status};
+use super::errors::{refusal, timed_out, to_status};
 use super::feed::Feed;
 use super::EtcdService;
+use balsa_common::limits::KEYS_REQUEST_BYTES_MAX;
 use balsa_common::wire::etcd::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
@@ -18,7 +19,7 @@ use balsa_server::arrival::Port;
 use balsa_server::hop::Hops;
 use balsa_server::rpc::deadline::Expiry;
 use balsa_server::rpc::transport::{self, Answer, Failure, Request, Routes};
-use balsa_server::rpc::{Entrance, Handler, Protocol};
+use balsa_server::rpc::{Entrance, Handler, Protocol, RequestLimit};
 use balsa_server::service::{Service, ServiceError};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -87,6 +88,7 @@ impl Protocol for Etcd {
                 leaders: self.0.leaders.clone(),
             }),
             request,
+            RequestLimit { bytes_max: KEYS_REQUEST_BYTES_MAX, refusal },
         )
         .await?;
         #[cfg(not(madsim))]

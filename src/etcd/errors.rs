@@ -5,7 +5,7 @@
 
 use balsa_common::metrics::Failure;
 use balsa_common::results::{KeysRejection, Rejection};
-use balsa_server::rpc::errors::in_other_words;
+use balsa_server::rpc::errors::{in_other_words, CallError};
 use balsa_server::service::{Cause, ServiceError, Unproven};
 use balsa_state::access::AccessFault;
 use tonic::{Code, Status};
@@ -126,6 +126,15 @@ pub(super) fn to_status(error: ServiceError) -> Status {
         },
     };
     in_other_words(&error, known.0, known.text())
+}
+
+/// The same for a request that was refused before it was decoded.
+pub(super) fn refusal(error: CallError) -> Status {
+    match error {
+        CallError::RequestTooLarge { .. } => TOO_LARGE.into(),
+        CallError::TooManyElements { .. } => TOO_MANY_OPERATIONS.into(),
+        other => other.into(),
+    }
 }
 
 /// The client's deadline has passed; the request may have happened.

@@ -2,7 +2,7 @@
 
 use super::GrpcService;
 use balsa_client::connections::CLIENT_ID_HEADER;
-use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
+use balsa_common::limits::{RECORDS_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
 #[cfg(not(madsim))]
 use balsa_common::wire::internal::{
     clients_server::ClientsServer, dead_letters_server::DeadLettersServer, schemas_server::SchemasServer,
@@ -22,10 +22,13 @@ use balsa_server::rpc::errors::CallError;
 #[cfg(not(madsim))]
 use balsa_server::rpc::transport::NamedService;
 use balsa_server::rpc::transport::{self, Answer, Failure, Others, Request, Routes};
-use balsa_server::rpc::{Entrance, Handler, Protocol};
+use balsa_server::rpc::{Entrance, Handler, Protocol, RequestLimit};
 use balsa_server::service::{Service, ServiceError};
 use std::time::Duration;
 use tonic::Status;
+
+/// For requests without records.
+const LIMIT: RequestLimit = RequestLimit { bytes_max: REQUEST_BYTES_MAX, refusal: Status::from };
 
 /// The public services that [`routes`] adds.
 #[cfg(not(madsim))]
@@ -109,6 +112,6 @@ impl Protocol for Grpc {
         if super::receiving::PATHS.contains(&request.uri().path()) {
             return super::receiving::call(calls.service.clone(), handler(calls), request).await;
         }
-        transport::call(handler(calls), request).await
+        transport::call(handler(calls), request, LIMIT).await
     }
 }

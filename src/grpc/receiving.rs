@@ -8,7 +8,8 @@ use balsa_common::limits::{RECORDS_MESSAGE_BYTES_MAX, SMALL_BYTES_MAX};
 use balsa_common::wire::AppendStreamRequest;
 use balsa_server::arrival::{Arrival, Port};
 use balsa_server::budget::Awaited;
-use balsa_server::rpc::request_size::{message_len, PREFIX_LEN};
+use balsa_server::rpc::elements::RequestType;
+use balsa_server::rpc::request_size::{message_len, NOT_COMPRESSED, PREFIX_LEN};
 use balsa_server::rpc::transport::{self, Answer, Failure, Request};
 use balsa_server::rpc::Handler;
 use balsa_server::service::{Cause, QuotaShare, Reservation, Service, ServiceError, Traffic};
@@ -26,12 +27,10 @@ use tonic::body::Body;
 use tonic::Status;
 
 const APPEND_STREAM: &str = "/balsa.v1.Log/AppendStream";
-const APPEND_RECORDS: &str = "/balsa.v1.Records/AppendRecords";
-const APPEND_TO_KEY: &str = "/balsa.v1.Records/AppendToKey";
 pub(super) const PATHS: [&str; 6] = [
     APPEND_STREAM,
-    APPEND_RECORDS,
-    APPEND_TO_KEY,
+    "/balsa.v1.Records/AppendRecords",
+    "/balsa.v1.Records/AppendToKey",
     "/balsa.v1.Log/Append",
     "/balsa.v1.Transactions/AddBatch",
     "/balsa.internal.Mirrors/Copy",
@@ -41,8 +40,6 @@ pub(super) const PATHS: [&str; 6] = [
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Well below the second after which a producer takes its leader for stalled.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
-/// The first byte of a message's prefix. Compressed requests are not supported.
-const NOT_COMPRESSED: u8 = 0;
 
 /// Answers a request for one of [`PATHS`].
 pub(super) async fn call(service: Service, mut handler: impl Handler, mut request: Request) -> Result<Answer, Failure> {
@@ -54,7 +51,7 @@ pub(super) async fn call(service: Service, mut handler: impl Handler, mut reques
         head.extensions.insert(Diverted(Arc::new(Mutex::new(Some(incoming)))));
         return handler.call(Request::from_parts(head, Body::empty())).await;
     }
-    let (framed, _room) = match incoming.only([APPEND_RECORDS, APPEND_TO_KEY].contains(&head.uri.path())).await {
+    let (framed, _room) = match incoming.only(RequestType::with_lists(head.uri.path())).await {
         Ok(Received { framed, room }) => (framed, room),
         Err(status) => return transport::refused(status),
     };
@@ -117,11 +114,11 @@ impl Incoming {
     }
 
     /// The message of a unary call. Anything after it is dropped.
-    async fn only(mut self, has_plain_records: bool) -> Result<Received, Status> {
+    async fn only(mut self, with_lists: Option<RequestType>) -> Result<Received, Status> {
         let received = self.next().await?.unwrap_or_default();
         while received.room.is_none() && self.data().await?.is_some() {}
-        if has_plain_records && received.framed.first() == Some(&NOT_COMPRESSED) {
-            super::records::check_encoded(&received.framed[PREFIX_LEN..])?;
+        if let Some(request_type) = with_lists.filter(|_| received.framed.first() == Some(&NOT_COMPRESSED)) {
+            request_type.check(&received.framed[PREFIX_LEN..])?;
         }
         Ok(received)
     }
@@ -284,7 +281,7 @@ mod tests {
     async fn without_memory_two_large_messages_of_a_connection_wait_and_small_ones_pass() {
         let (node, arrival) = (ServingNode::among(1).await, Arrival::new(String::new(), Port::Clients, Proof::Plain));
         let all = node.service.memory().room_now(Traffic::Records, LARGE_REQUESTS_HELD_BYTES_MAX).unwrap();
-        let receive = |len| incoming(&node, &arrival, &message(len), 1 << 20).only(false).boxed();
+        let receive = |len| incoming(&node, &arrival, &message(len), 1 << 20).only(None).boxed();
         let mut waiting = [SMALL_BYTES_MAX; 2].map(receive);
         assert!(waiting.iter_mut().all(|one| one.now_or_never().is_none()));
         assert!(matches!(receive(SMALL_BYTES_MAX).now_or_never(), Some(Err(_))));

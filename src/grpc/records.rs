@@ -1,5 +1,4 @@
-//! The service for plain records. Decoded records need far more memory than their encoding, so they are counted before
-//! decoding.
+//! The service for plain records.
 
 use super::{encode, GrpcService};
 use balsa_batch::Record;
@@ -10,8 +9,6 @@ use balsa_common::limits::{READ_RESPONSE_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
 use balsa_common::wire::{self, records_client::RecordsClient};
 use balsa_server::hop::is_passed_on;
 use balsa_server::rpc::Reply;
-#[cfg(not(madsim))]
-use balsa_server::service::{Cause, ServiceError};
 use balsa_server::service::{PlainRecord, ReadAnswer, Served, SessionPosition};
 use balsa_state::catalog::QuotaKind;
 use prost::Message;
@@ -128,46 +125,4 @@ fn taken_apart(found: ReadAnswer, count_max: u32, bytes_max: u32) -> wire::ReadR
     let bookmark = found.bookmark.map(after).map(Bookmark::to_wire);
     let (tail, leader) = (found.tail.0.max(next_offset), found.leader.map(encode::leader));
     wire::ReadRecordsResponse { records, next_offset, tail, leader, bookmark }
-}
-
-/// Holds an encoded `AppendRecordsRequest` or `AppendToKeyRequest` against the bound on records and headers, before memory is taken for them.
-///
-/// # Errors
-/// `TOO_LARGE` if there are too many; or if the bytes are no message.
-#[cfg(not(madsim))]
-pub(super) fn check_encoded(mut request: &[u8]) -> Result<(), ServiceError> {
-    use balsa_common::limits::PLAIN_PARTS_MAX;
-    /// Of `records` in the request, and of `headers` in a record.
-    const PARTS: usize = 3;
-    let mut parts = 0;
-    let malformed = || ServiceError::from(Cause::Invalid("the request is not a valid AppendRecordsRequest".into()));
-    while !request.is_empty() {
-        let (number, mut record) = next_field(&mut request).ok_or_else(malformed)?;
-        parts += u64::from(number == PARTS);
-        while number == PARTS && !record.is_empty() {
-            parts += u64::from(next_field(&mut record).ok_or_else(malformed)?.0 == PARTS);
-        }
-    }
-    let (what, limit) = ("the number of records and headers", PLAIN_PARTS_MAX as u64);
-    match parts > limit {
-        true => Err(Cause::TooLarge { what, actual: parts, limit }.into()),
-        false => Ok(()),
-    }
-}
-
-/// Takes the next field off an encoded message: its number, and its bytes if it is of a kind that has a length.
-#[cfg(not(madsim))]
-fn next_field<'a>(message: &mut &'a [u8]) -> Option<(usize, &'a [u8])> {
-    let number = |message: &mut &'a [u8]| prost::decode_length_delimiter(message).ok();
-    let key = number(message)?;
-    let len = match key & 7 {
-        0 => number(message).map(|_| 0)?,
-        1 => 8,
-        2 => number(message)?,
-        5 => 4,
-        _ => return None,
-    };
-    let (field, rest) = message.split_at_checked(len)?;
-    *message = rest;
-    Some((key >> 3, if key & 7 == 2 { field } else { &[] }))
 }

@@ -3,7 +3,7 @@
 use crate::support::{detail, Cluster};
 use balsa::batch::{self, BatchBuilder, RecordRef};
 use balsa::client::{partition_of_key, NewTopic};
-use balsa::common::limits::{BATCH_BYTES_DEFAULT, PLAIN_PARTS_MAX};
+use balsa::common::limits::{BATCH_BYTES_DEFAULT, REQUEST_ELEMENTS_MAX};
 use balsa::common::wire::{
     self, log_client::LogClient, producers_client::ProducersClient, records_client::RecordsClient, Reason,
 };
@@ -235,12 +235,12 @@ async fn keys_choose_the_partition_as_they_do_for_other_clients() {
 async fn what_is_over_a_limit_is_refused_whole() {
     let cluster = with_topic("plain-limits", 1).await;
     let mut node = Node::of(&cluster, 0).await;
-    let many = PLAIN_PARTS_MAX + 1;
+    let many = REQUEST_ELEMENTS_MAX + 1;
     let headers = vec![wire::RecordHeader::default(); many - 1];
     for (records, reason, limit) in [
         (Vec::new(), Reason::InvalidArgument, 0),
-        (vec![wire::Record::default(); many], Reason::TooLarge, PLAIN_PARTS_MAX),
-        (vec![wire::Record { headers, ..valued("x") }], Reason::TooLarge, PLAIN_PARTS_MAX),
+        (vec![wire::Record::default(); many], Reason::TooLarge, REQUEST_ELEMENTS_MAX),
+        (vec![wire::Record { headers, ..valued("x") }], Reason::TooLarge, REQUEST_ELEMENTS_MAX),
         (vec![valued(&"x".repeat(BATCH_BYTES_DEFAULT / 2)); 2], Reason::TooLarge, 0),
         (vec![wire::Record { time_ms: Some(u64::MAX), ..valued("x") }], Reason::InvalidArgument, 0),
     ] {

@@ -167,11 +167,23 @@ async fn a_request_has_one_and_a_half_mebibytes_at_most() {
     etcd.put("a", &longest).await;
     let too_large = "InvalidArgument: etcdserver: request is too large";
     assert_eq!(etcd.ask("Put", json!({"key": "ab", "value": longest})).await, too_large);
-    let beyond_grpc = etcd.ask("Put", json!({"key": "a", "value": "x".repeat(4 << 20)})).await;
-    assert!(
-        beyond_grpc.as_str().unwrap().starts_with("InvalidArgument: the request is 4194312 bytes"),
-        "{beyond_grpc}"
-    );
+    assert_eq!(etcd.ask("Put", json!({"key": "a", "value": "x".repeat(4 << 20)})).await, too_large);
+}
+
+#[tokio::test]
+async fn a_request_with_too_many_bytes_or_operations_is_not_decoded() {
+    let (_stub, etcd) = start().await;
+    // The decoder would fail at the last field, whose number is zero.
+    let operations = [b"\x12\0".repeat(100_001), vec![0, 0]].concat();
+    for (len, message, error) in [
+        ((3 << 19) + 1, Vec::new(), "InvalidArgument: etcdserver: request is too large"),
+        (operations.len() as u32, operations, "InvalidArgument: etcdserver: too many operations in txn request"),
+    ] {
+        let mut call = etcd.open("Txn");
+        let framed = [&[0][..], &u32::to_be_bytes(len), &message].concat();
+        call.requests.take().unwrap().send(framed.into()).unwrap();
+        assert_eq!(call.next().await, error);
+    }
 }
 
 #[tokio::test]

@@ -1,11 +1,9 @@
 //! Batches and plain records are appended; fences, trims and sessions.
 
 use super::*;
-use crate::records::check_encoded;
 use balsa_client::partition_of_key;
 use balsa_common::clock::Clock;
 use balsa_common::ids::{LogIndex, Term, TimestampMs};
-use balsa_common::limits::PLAIN_PARTS_MAX;
 use balsa_group::driver::CommandError;
 use balsa_group::effects::ProposeError;
 use balsa_server::stub::replica;
@@ -274,25 +272,6 @@ async fn a_plain_record_comes_back_whole_and_numbers_that_a_batch_cannot_hold_ar
     }
 }
 
-#[test]
-fn records_and_headers_are_counted_together_before_they_are_decoded() {
-    let request = |headers| {
-        let record =
-            wire::Record { headers: vec![Default::default(); headers], time_ms: Some(300), ..Default::default() };
-        let records = [vec![wire::Record::default(); PLAIN_PARTS_MAX - 10], vec![record]].concat();
-        wire::AppendRecordsRequest { records, partition: Some(3), fence: fence("\x1a\x00", 3), ..keyed(&[]) }
-            .encode_to_vec()
-    };
-    assert!(check_encoded(&request(9)).is_ok());
-    let refused = check_encoded(&request(10)).unwrap_err().to_string();
-    assert_eq!(refused, "the number of records and headers is 100001; at most 100000 is allowed");
-    assert!(
-        check_encoded(b"\x79\x1a\x1a\x1a\x1a\x1a\x1a\x1a\x1a\x7d\x1a\x1a\x1a\x1a").is_ok(),
-        "fields of a later version"
-    );
-    assert!(check_encoded(b"\x1a\x05\x0a").is_err());
-}
-
 #[tokio::test]
 async fn plain_records_may_fill_a_batch_to_the_last_byte() {
     let node = ServingNode::among(1).await;
@@ -343,17 +322,4 @@ async fn plain_records_of_a_session_are_stored_once_and_in_order() {
     }
     assert_eq!(refusal(append(epoch, 5)).await, (Reason::SequenceGap, 5, 4));
     assert_eq!(refusal(append(0, 4)).await, (Reason::SessionEpochOld, 0, 1));
-}
-
-#[test]
-fn only_records_and_their_headers_count_as_parts() {
-    // A field of a later version in a record, and one with the bytes of a header in the request.
-    let others = b"\x1a\x02\x78\x01\x7a\x02\x1a\x00";
-    assert!(check_encoded(&others.repeat(PLAIN_PARTS_MAX)).is_ok());
-    for malformed in [&b"\x0b"[..], b"\x08", b"\x1a\x01\x0b", b"\x79\0"] {
-        assert_eq!(
-            check_encoded(malformed).unwrap_err().to_string(),
-            "the request is not a valid AppendRecordsRequest"
-        );
-    }
 }

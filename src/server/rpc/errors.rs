@@ -27,6 +27,13 @@ pub enum CallError {
     /// The request is larger than any may be; it was not read.
     #[error("the request is {actual} bytes; at most {limit} are allowed, and nothing was done: send less at a time")]
     RequestTooLarge { actual: u64, limit: u64 },
+    /// Counting stops beyond the limit, so there may be more than `actual`.
+    #[error(
+        "the request has at least {actual} elements in its lists; at most {limit} are allowed: send fewer at a time"
+    )]
+    TooManyElements { actual: u64, limit: u64 },
+    #[error("the request is not a valid protobuf message")]
+    Malformed,
     /// The node that was asked in our place does not answer.
     #[error(transparent)]
     Lost(#[from] Lost),
@@ -82,7 +89,10 @@ impl From<TransactionError> for Status {
 impl From<CallError> for Status {
     fn from(error: CallError) -> Status {
         let row @ (code, ..) = match error {
-            CallError::RequestTooLarge { actual, limit } => (Code::InvalidArgument, Reason::TooLarge, actual, limit),
+            CallError::RequestTooLarge { actual, limit } | CallError::TooManyElements { actual, limit } => {
+                (Code::InvalidArgument, Reason::TooLarge, actual, limit)
+            }
+            CallError::Malformed => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
             CallError::Lost(Lost { may_have_happened: false, .. }) => (Code::Unavailable, Reason::NoLeader, 0, 0),
             // One reason for all: a client fails on a reason that it does not know, and here it must try another node.
             CallError::NotServing | CallError::Upgrading | CallError::TooManyConnections | CallError::OtherCluster => {

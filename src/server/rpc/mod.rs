@@ -2,6 +2,8 @@
 //! details.
 
 pub mod deadline;
+#[cfg(not(madsim))]
+pub mod elements;
 mod entrance;
 pub mod errors;
 #[cfg(not(madsim))]
@@ -22,6 +24,14 @@ pub use entrance::{Entrance, Handler, Protocol};
 
 /// The HTTP/2 window of a client's stream: a few batches.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+
+/// A protocol's limit on the size of a request's messages.
+#[derive(Clone, Copy)]
+pub struct RequestLimit {
+    pub bytes_max: usize,
+    /// The status for a message that is refused before it is decoded.
+    pub refusal: fn(errors::CallError) -> tonic::Status,
+}
 
 /// What the handler of a call returns.
 pub type Reply<T> = Result<tonic::Response<T>, tonic::Status>;

@@ -1,7 +1,7 @@
 //! In the simulation messages travel as values: they have no size.
 
 use super::deadline::{self, Deadline, Expiry};
-use super::Handler;
+use super::{Handler, RequestLimit};
 use crate::arrival::{simulated::proof_of, Arrival, Port, Proof};
 use std::future::Future;
 use tokio::time::Instant;
@@ -48,7 +48,7 @@ where
     Box::pin(async move { deadline.bound(answer).await? })
 }
 
-pub fn call(mut handler: impl Handler, request: Request) -> BoxFuture<Answer, Failure> {
+pub fn call(mut handler: impl Handler, request: Request, _: RequestLimit) -> BoxFuture<Answer, Failure> {
     handler.call(request)
 }
 

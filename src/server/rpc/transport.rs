@@ -1,8 +1,9 @@
 //! The HTTP/2 transport for gRPC requests.
 
 use super::deadline::{self, Deadline, Expiry};
+use super::elements::RequestType;
 pub use super::routes::{Routes, Routes as Others};
-use super::{request_size, Handler};
+use super::{request_size, Handler, RequestLimit};
 use crate::arrival::{Arrival, Port, Proof};
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt};
@@ -107,9 +108,14 @@ pub(super) fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
     status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
 }
 
-/// Hands a request over, held against the bound on its size.
-pub fn call(mut handler: impl Handler, request: Request) -> impl Future<Output = Result<Answer, Failure>> {
-    handler.call(request.map(request_size::bounded)).map_ok(super::streaming::take_over)
+/// Calls the handler, which gets no message with too many bytes or elements.
+pub fn call(
+    mut handler: impl Handler,
+    request: Request,
+    limit: RequestLimit,
+) -> impl Future<Output = Result<Answer, Failure>> {
+    let with_lists = RequestType::with_lists(path(&request));
+    handler.call(request.map(|body| request_size::bounded(body, limit, with_lists))).map_ok(super::streaming::take_over)
 }
 
 /// Within TLS a browser speaks HTTP/2, and lets any page post bytes as text. gRPC's own type takes a permission that no
