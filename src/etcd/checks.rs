@@ -4,7 +4,7 @@ use super::errors::{
     EtcdError, DUPLICATE_KEY, EMPTY_KEY, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, TOO_LARGE, TOO_MANY_OPERATIONS,
     VALUE_PROVIDED,
 };
-use balsa_common::limits::{KEYS_OPERATIONS_MAX, KEYS_REQUEST_BYTES_MAX};
+use balsa_common::limits::{KEYS_OPERATIONS_MAX, KEYS_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use balsa_common::wire::etcd::etcdserverpb::{
     range_request::{SortOrder, SortTarget},
     request_op::Request,
@@ -45,10 +45,23 @@ pub(super) fn transaction(request: &TxnRequest) -> Result<(), EtcdError> {
     if request.encoded_len() > KEYS_REQUEST_BYTES_MAX {
         return Err(TOO_LARGE);
     }
+    if weight(request, 1) > REQUEST_ELEMENTS_MAX {
+        return Err(TOO_MANY_OPERATIONS);
+    }
     operations(request, KEYS_OPERATIONS_MAX)?;
     Changes::of(&request.success)?;
     Changes::of(&request.failure)?;
     Ok(())
+}
+
+/// Counts each comparison and operation once for each transaction around it, since each of those checks and encodes it
+/// again. etcd has no such limit, but all that it allows with one level of nesting stays below this one.
+fn weight(request: &TxnRequest, depth: usize) -> usize {
+    let operations = request.success.iter().chain(&request.failure).map(|operation| match &operation.request {
+        Some(Request::RequestTxn(nested)) => depth + weight(nested, depth + 1),
+        _ => depth,
+    });
+    depth * request.compare.len() + operations.sum::<usize>()
 }
 
 /// Nested transactions have what is left of the bound.
@@ -174,5 +187,18 @@ mod tests {
         assert!(!is_taken(many(KEYS_OPERATIONS_MAX + 1)));
         assert!(!is_taken(vec![nested(many(KEYS_OPERATIONS_MAX), vec![])]));
         assert!(!is_taken(vec![RequestOp::default()]));
+    }
+
+    #[test]
+    fn wide_transactions_may_be_nested_once_but_not_deeply() {
+        let both = |count: usize, operation: RequestOp| nested(vec![operation.clone(); count], vec![operation; count]);
+        let Some(Request::RequestTxn(widest)) = both(64, both(64, delete("a", ""))).request else { unreachable!() };
+        assert!(transaction(&widest).is_ok());
+        let mut deep = both(32, both(32, delete("a", "")));
+        assert!(is_taken(vec![deep.clone()]));
+        for _ in 0..30 {
+            deep = nested(vec![deep], vec![]);
+        }
+        assert!(!is_taken(vec![deep]));
     }
 }
