@@ -3,9 +3,11 @@
 //! Each path maps to a call. The gateway converts the JSON request to protobuf, calls the normal service, and converts
 //! the response back. Streaming calls return one object per line.
 
+use super::errors::{refusal, to_status};
 use axum::body::Body as HttpBody;
 use axum::extract::{Request, State};
 use axum::http::header::{HeaderMap, AUTHORIZATION, CONTENT_TYPE, TE};
+use axum::http::request::Parts;
 use axum::http::{Method, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
@@ -13,9 +15,12 @@ use axum::Router;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_common::wire::etcd::DESCRIPTORS;
 use balsa_server::arrival::Arrival;
+use balsa_server::budget::SMALL_CLAIM_BYTES;
+use balsa_server::rpc::elements::check_json;
 use balsa_server::rpc::errors::http_status;
 use balsa_server::rpc::metering::ReservedResponse;
 use balsa_server::rpc::transport::Routes;
+use balsa_server::rpc::Entrance;
 use balsa_server::service::table;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::stream::{self, StreamExt};
@@ -150,14 +155,15 @@ static CALLS: LazyLock<BTreeMap<String, MethodDescriptor>> = LazyLock::new(|| {
 /// See the module's text. Cheap to clone.
 #[derive(Clone)]
 pub struct Gateway {
+    entrance: Entrance,
     services: Routes,
 }
 
 impl Gateway {
-    /// Hands calls to these services.
+    /// Hands calls to these services, which are behind this entrance.
     #[must_use]
-    pub fn new(services: Routes) -> Gateway {
-        Gateway { services }
+    pub fn new(entrance: Entrance, services: Routes) -> Gateway {
+        Gateway { entrance, services }
     }
 
     /// The paths of the API.
@@ -184,22 +190,24 @@ async fn answer(State(gateway): State<Gateway>, request: Request) -> Response {
     if let Some(arrival) = request.extensions().get::<Arrival>() {
         arrival.stay();
     }
-    let answered = call(gateway.services, &method, request).await;
+    let answered = call(gateway, &method, request).await;
     answered.unwrap_or_else(|status| failed(&status))
 }
 
 /// Makes a call out of a request's JSON, and JSON out of its answer.
-async fn call(mut services: Routes, method: &MethodDescriptor, request: Request) -> Result<Response, Status> {
+async fn call(gateway: Gateway, method: &MethodDescriptor, request: Request) -> Result<Response, Status> {
+    let Gateway { entrance, mut services } = gateway;
+    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let (mut head, body) = request.into_parts();
     let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await;
     let body = body.map_err(|error| Status::invalid_argument(error.to_string()))?.to_bytes();
-    let messages = messages(&method.input(), &body)?;
+    let messages = parse(&entrance, &head, &path, method.input(), body).await?;
     // A stream that says no more is no end of it, as when a client of gRPC closes its side.
     let messages = stream::iter(messages).map(|message| Ok::<_, Infallible>(Frame::data(message)));
     let call = http::Request::builder()
         .method(Method::POST)
         .version(Version::HTTP_2)
-        .uri(format!("/{}/{}", method.parent_service().full_name(), method.name()))
+        .uri(path)
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
         .body(Body::new(StreamBody::new(messages)));
@@ -240,6 +248,27 @@ async fn call(mut services: Routes, method: &MethodDescriptor, request: Request)
     Ok(([(CONTENT_TYPE, "application/json")], lines).into_response())
 }
 
+/// A large text is parsed only for a caller that may make the call, and not on a network thread. The call itself
+/// authenticates the caller of any text.
+async fn parse(
+    entrance: &Entrance,
+    head: &Parts,
+    path: &str,
+    kind: MessageDescriptor,
+    text: Bytes,
+) -> Result<Vec<Bytes>, Status> {
+    let bytes = text.len();
+    let (Some(service), Some(arrival)) =
+        (entrance.service().filter(|_| bytes > SMALL_CLAIM_BYTES), head.extensions.get::<Arrival>())
+    else {
+        return messages(&kind, &text);
+    };
+    let authorization = head.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let service = service.access().enter(arrival, None, authorization).await.map_err(to_status)?;
+    service.access().admit_request(path).map_err(to_status)?;
+    service.compute(bytes, move || messages(&kind, &text)).await.map_err(to_status)?
+}
+
 fn line(name: &str, object: &str) -> String {
     format!("{{\"{name}\":{object}}}\n")
 }
@@ -247,6 +276,7 @@ fn line(name: &str, object: &str) -> String {
 /// The messages of a request, as gRPC sends them. No text at all is an empty message. What is not known is passed over,
 /// as in etcd: fields and names of values, above all those of newer clients.
 fn messages(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<Bytes>, Status> {
+    check_json(text).map_err(refusal)?;
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let objects = serde_json::Deserializer::from_slice(text).into_iter::<Box<RawValue>>();
     let malformed = |error: serde_json::Error| Status::invalid_argument(error.to_string());

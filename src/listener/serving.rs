@@ -121,7 +121,7 @@ fn routes(
         Some(links) => tonic::service::Routes::new(links),
         None => http
             .routes(
-                Gateway::new(etcd.routes(entrance, port, Routes::default())).router(),
+                Gateway::new(entrance.clone(), etcd.routes(entrance, port, Routes::default())).router(),
                 grpc::routes(entrance, port, Routes::default()),
             )
             .add_service(health.service())

@@ -8,6 +8,7 @@ use super::request::{selector, subject, Selector};
 use super::state::{Config, Fingerprint, Mode, NUMBER_MAX};
 use super::RESERVED_IDS_MAX;
 use balsa_schema::{check_limit, Format, REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use balsa_server::rpc::elements::check_json;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -111,6 +112,7 @@ pub(super) fn ids(json: &[u8]) -> Result<BTreeMap<u32, Fingerprint>> {
 
 impl Fields {
     fn parse(json: &[u8], if_invalid: Code) -> Result<Fields> {
+        check_json(json).map_err(|error| Code::TooLarge.because(error.to_string()))?;
         let rest = serde_json::from_slice(json)
             .map_err(|error| Code::BadRequest.because(format!("the body must be a JSON object: {error}")))?;
         Ok(Fields { rest, if_invalid })

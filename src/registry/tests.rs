@@ -437,6 +437,13 @@ fn invalid_and_unsupported_requests_are_refused_with_their_codes() {
 }
 
 #[test]
+fn a_body_with_too_many_values_is_refused_even_if_they_are_ignored() {
+    let with_values = |count: usize| with(avro("int"), "ts", vec![0; count]);
+    assert_eq!(Api::default().register("s", &with_values(99_000)), 1);
+    assert_eq!(Api::default().register("s", &with_values(100_000)), 413);
+}
+
+#[test]
 fn a_decision_survives_only_changes_to_unrelated_subjects() {
     let mut before = Api::default();
     before.register("A", &record("A", "int"));

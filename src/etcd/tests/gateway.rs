@@ -6,6 +6,10 @@ use axum::body::Body as HttpBody;
 use balsa_common::access::AccessChange;
 use tonic::service::Routes;
 
+fn gateway(etcd: &Client) -> axum::Router {
+    Gateway::new(etcd.entrance.clone(), etcd.routes.clone()).router()
+}
+
 async fn send(router: &axum::Router, method: &str, path: &str, text: &str) -> http::Response<HttpBody> {
     let request = http::Request::builder().method(method).uri(path).body(HttpBody::from(text.to_owned()));
     router.clone().call(request.unwrap()).await.unwrap()
@@ -20,7 +24,7 @@ async fn whole(router: &axum::Router, method: &str, path: &str, text: &str) -> (
 #[tokio::test]
 async fn answers_have_etcds_names_numbers_as_text_and_the_status_of_their_code() {
     let (_stub, etcd) = start().await;
-    let router = Gateway::new(etcd.routes).router();
+    let router = gateway(&etcd);
     let header = json!({"cluster_id": CLUSTER.to_string(), "member_id": "1", "revision": "2", "raft_term": "1"});
     let found = json!([{"key": "YQ==", "create_revision": "2", "mod_revision": "2", "version": "1"}]);
     let error = |code: i32, text: &str| json!({"code": code, "message": text});
@@ -45,7 +49,7 @@ async fn answers_have_etcds_names_numbers_as_text_and_the_status_of_their_code()
 #[tokio::test]
 async fn a_stream_has_a_line_for_each_answer_and_one_for_its_error() {
     let (stub, etcd) = start().await;
-    let router = Gateway::new(etcd.routes.clone()).router();
+    let router = gateway(&etcd);
     let watches = r#"{"create_request": {"key": "YQ=="}} {"create_request": {"key": "Yg=="}}"#;
     let body = send(&router, "POST", "/v3/watch", watches).await.into_body();
     settle().await;
@@ -81,7 +85,8 @@ async fn each_path_stands_for_its_call() {
         election/proclaim=Proclaim election/leader=Leader election/observe=Observe election/resign=Resign";
     let name_the_call =
         async |uri: http::Uri| Status::unknown(uri.path().rsplit('/').next().unwrap()).into_http::<Body>();
-    let router = Gateway::new(Routes::from(axum::Router::new().fallback(name_the_call)).into()).router();
+    let router =
+        Gateway::new(Entrance::default(), Routes::from(axum::Router::new().fallback(name_the_call)).into()).router();
     for (path, call) in PATHS.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
         assert_eq!(whole(&router, "POST", &format!("/v3/{path}"), "").await.1["message"], call, "{path}");
     }
@@ -91,7 +96,7 @@ async fn each_path_stands_for_its_call() {
 async fn a_call_has_the_certificate_and_the_credentials_of_its_request_whose_connection_stays() {
     let (stub, etcd) = start().await;
     stub.administer([AccessChange::SwitchKeys(true)]).await;
-    let mut router = Gateway::new(etcd.routes).router();
+    let mut router = gateway(&etcd);
     for (user, authorization, status) in [("admin", "", 200), ("ann", "", 403), ("admin", "no-token", 401)] {
         let arrival = client(Proof::Client(user.into()));
         let request =
@@ -102,10 +107,26 @@ async fn a_call_has_the_certificate_and_the_credentials_of_its_request_whose_con
 }
 
 #[tokio::test]
+async fn a_large_text_is_parsed_only_after_the_login_and_if_it_has_few_enough_values() {
+    let (stub, etcd) = start().await;
+    stub.administer([AccessChange::SwitchKeys(true)]).await;
+    let mut router = gateway(&etcd);
+    let with_values = |count: usize| json!({"key": "YQ==", "later": vec![0; count]}).to_string();
+    for (authorization, text, status) in
+        [("", with_values(99_000), 200), ("", with_values(100_000), 400), ("no-token", "x".repeat(100_000), 401)]
+    {
+        let arrival = client(Proof::Client("admin".into()));
+        let request = http::Request::post("/v3/kv/put").extension(arrival).header("authorization", authorization);
+        let answer = router.call(request.body(HttpBody::from(text)).unwrap()).await.unwrap();
+        assert_eq!(answer.status().as_u16(), status);
+    }
+}
+
+#[tokio::test]
 async fn a_request_has_four_mebibytes_of_text_at_most_and_a_large_answer_comes_whole() {
     let (_stub, etcd) = start().await;
     etcd.put("a", &"x".repeat(900_000)).await;
-    let router = Gateway::new(etcd.routes).router();
+    let router = gateway(&etcd);
     let padded = |len: usize| format!(r#"{{"key": "YQ=="}}{}"#, " ".repeat(len - 15));
     let (status, answer) = whole(&router, "POST", "/v3/kv/range", &padded(4 << 20)).await;
     assert_eq!((status, answer["kvs"][0]["value"].as_str().map(str::len)), (200, Some(1_200_000)));
@@ -116,7 +137,7 @@ async fn a_request_has_four_mebibytes_of_text_at_most_and_a_large_answer_comes_w
 async fn what_a_newer_client_adds_is_passed_over_and_a_stream_that_ends_has_no_error() {
     let (_stub, etcd) = start().await;
     etcd.grant(&[7]).await;
-    let router = Gateway::new(etcd.routes).router();
+    let router = gateway(&etcd);
     let answer = send(&router, "POST", "/v3/lease/keepalive", r#"{"ID": "7", "later": true} {"ID": 7}"#).await;
     assert_eq!(answer.headers()["content-type"], "application/json");
     let text = answer.into_body().collect().await.unwrap().to_bytes();
@@ -131,6 +152,7 @@ async fn a_message_that_comes_in_pieces_is_put_together() {
         let bytes = b"\0\0\0\0\x04\x0a\x02\x18\x07".chunks(2);
         HttpBody::from_stream(stream::iter(bytes).map(Ok::<_, Infallible>))
     };
-    let router = Gateway::new(Routes::from(axum::Router::new().fallback(in_pieces)).into()).router();
+    let router =
+        Gateway::new(Entrance::default(), Routes::from(axum::Router::new().fallback(in_pieces)).into()).router();
     assert_eq!(whole(&router, "POST", "/v3/lock/unlock", "").await, (200, json!({"header": {"revision": "7"}})));
 }

@@ -66,6 +66,7 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| DescriptorPool::decode(
 
 #[derive(Clone)]
 struct Client {
+    entrance: Entrance,
     routes: Routes,
     arrival: Arrival,
     headers: Vec<(&'static str, String)>,
@@ -94,7 +95,8 @@ impl Client {
 
     fn at(entrance: &Entrance, port: Port) -> Client {
         let routes = Etcd::new(Vec::new(), Hops::new(None, None)).routes(entrance, port, Routes::default());
-        Client { routes, arrival: Arrival::new(String::new(), port, Proof::Plain), headers: Vec::new() }
+        let arrival = Arrival::new(String::new(), port, Proof::Plain);
+        Client { entrance: entrance.clone(), routes, arrival, headers: Vec::new() }
     }
 
     fn proving(&self, proof: Proof) -> Client {
