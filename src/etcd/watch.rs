@@ -43,6 +43,8 @@ use watcher::{Collected, Watcher};
 
 /// Answers that wait for the client before the stream waits.
 const ANSWERS_QUEUED_MAX: usize = 16;
+/// What a watch takes in its stream and in the feed, apart from its keys.
+const WATCH_BYTES: usize = 512;
 const FRAGMENT_BYTES: usize = 1 << 20;
 /// A response with more events waits until the stream's queue is empty.
 const QUEUED_EVENTS_MAX: usize = 16;
@@ -250,8 +252,11 @@ impl Watching {
     }
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Ended> {
-        let first = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() };
-        let range = KeyRange::new(&first, &request.range_end);
+        // Copies, because slices would keep the whole request for as long as the watch.
+        let first =
+            if request.key.is_empty() { Bytes::from_static(&[0]) } else { Bytes::copy_from_slice(&request.key) };
+        let range_end = Bytes::copy_from_slice(&request.range_end);
+        let range = KeyRange::new(&first, &range_end);
         let refused = match &request {
             request if request.start_revision < 0 => Some(Status::from(COMPACTED).message().to_owned()),
             _ if range.is_empty() => Some("mvcc: watcher range is empty".to_owned()),
@@ -263,10 +268,13 @@ impl Watching {
                 Err(refused) => Some(Watching::cancel_reason(refused)?),
             },
         };
-        if let Some(cancel_reason) = refused {
-            let about = self.about(NONE, &self.keys.local());
-            return self.send(WatchResponse { created: true, canceled: true, cancel_reason, ..about }).await;
-        }
+        let memory = match refused.map_or_else(|| self.reserve(first.len() + range_end.len()), Err) {
+            Ok(memory) => memory,
+            Err(cancel_reason) => {
+                let about = self.about(NONE, &self.keys.local());
+                return self.send(WatchResponse { created: true, canceled: true, cancel_reason, ..about }).await;
+            }
+        };
         let id = match request.watch_id {
             0 => {
                 while self.watchers.contains_key(&self.next_id) {
@@ -281,7 +289,7 @@ impl Watching {
         let filters = |filter: FilterType| request.filters.contains(&(filter as i32));
         let watcher = Watcher {
             range,
-            range_end: request.range_end.clone(),
+            range_end,
             next: if request.start_revision == 0 { keys.revision() + 1 } else { request.start_revision },
             without_puts: filters(FilterType::Noput),
             without_deletions: filters(FilterType::Nodelete),
@@ -289,10 +297,18 @@ impl Watching {
             in_fragments: request.fragment,
             wants_progress: request.progress_notify,
             is_told: false,
+            _memory: Arc::new(memory),
         };
         self.watchers.insert(id, watcher);
         self.send(WatchResponse { created: true, ..self.about(id, &keys) }).await?;
         self.notify_watch(id, &keys, None).await
+    }
+
+    /// Memory for a new watch, or the reason for cancelling it.
+    fn reserve(&self, key_bytes: usize) -> Result<Reservation, String> {
+        let service = self.keys.service();
+        let memory = service.budgets().watches.take_now(service.account(), WATCH_BYTES + key_bytes);
+        memory.map_err(|exhausted| exhausted.to_string())
     }
 
     /// Whether a watch still has its right. Otherwise it is cancelled.

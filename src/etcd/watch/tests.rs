@@ -90,6 +90,29 @@ async fn the_events_of_a_wide_deletion_wait_for_memory_and_keep_it_until_they_ar
     assert_eq!((outline(response), budgets.key_responses.available()), ((0, 3, count), before));
 }
 
+#[tokio::test]
+async fn a_watch_holds_memory_until_it_ends_and_is_refused_without_any() {
+    let stub = ServingNode::with_keys(1).await;
+    let keys = stub.keys().await;
+    let (mut stream, mut heard) = watching(&keys, ANSWERS_QUEUED_MAX);
+    let budget = &keys.service().budgets().watches;
+    let watch = |bytes: usize| WatchCreateRequest { key: vec![b'k'; bytes].into(), ..Default::default() };
+
+    let taken = exhaust(budget);
+    assert!(stream.create(watch(1)).await.is_ok());
+    let refused = heard.try_recv().unwrap().unwrap();
+    assert!(refused.message.canceled && refused.message.cancel_reason.contains("watch_memory"));
+    drop(taken);
+
+    assert!(stream.create(watch(1)).await.is_ok() && stream.create(watch(10 << 10)).await.is_ok());
+    assert_eq!(budget.usage().used(), 12 << 10);
+    stream.forget(1);
+    assert_eq!(budget.usage().used(), 1 << 10);
+    stream.rest();
+    drop(stream);
+    assert_eq!(budget.usage().used(), 0);
+}
+
 /// A stream with one watch, which rests.
 async fn resting(
     present: &std::sync::Mutex<std::sync::Weak<Feed>>,

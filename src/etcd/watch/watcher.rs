@@ -2,10 +2,12 @@
 
 use balsa_common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX};
 use balsa_common::wire::etcd::mvccpb::{event::EventType, Event};
+use balsa_server::budget::Reservation;
 use balsa_server::service::ResponseSize;
 use balsa_state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
 use prost::Message;
+use std::sync::Arc;
 
 /// Bytes of events in one response, unless those of one revision are more: they are sent together.
 const ANSWER_BYTES: usize = 64 << 10;
@@ -25,6 +27,7 @@ pub(super) struct Watcher {
     pub wants_progress: bool,
     /// It was told of something since the last time for progress.
     pub is_told: bool,
+    pub _memory: Arc<Reservation>,
 }
 
 /// The events of whole revisions.

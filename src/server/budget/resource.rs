@@ -82,6 +82,8 @@ pub const KEY_SCANS: Resource =
     bytes("key_scan_memory", KEYS_HELD_BYTES_MAX, None).with_reserve().waiting(LONG_TIMEOUT);
 pub const KEY_RESPONSES: Resource =
     bytes("key_response_memory", KEYS_HELD_BYTES_MAX, RESPONSE).with_reserve().waiting(LONG_TIMEOUT);
+/// The watches on keys. A watch that does not fit is refused, since the others may last for days.
+pub const WATCHES: Resource = bytes("watch_memory", 256 << 20, None).with_reserve();
 /// Nobody waits for these two, and clients work without them.
 pub const READ_AHEAD: Resource = bytes("read_ahead_memory", 64 << 20, None);
 pub const FETCH_SESSIONS: Resource = bytes("fetch_session_memory", FETCH_SESSIONS_BYTES_MAX, None);

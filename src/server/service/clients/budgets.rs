@@ -36,6 +36,7 @@ budgets! {
     forwarded_reads: FORWARDED_READS,
     key_scans: KEY_SCANS,
     key_responses: KEY_RESPONSES,
+    watches: WATCHES,
     read_ahead: READ_AHEAD,
     fetch_sessions: FETCH_SESSIONS,
     workers: WORKERS,
