@@ -80,18 +80,25 @@ impl Lease for EtcdService {
             Err(error) => return Err(to_status(error)),
         };
         let known = keys.newest().await.map_err(to_status)?;
-        if with_keys {
-            self.service.access().permit_lease(Operation::Read, &known, id).map_err(to_status)?;
-        }
-        let leased = if with_keys { known.keys_of(id).collect() } else { Vec::new() };
-        Ok(Response::new(LeaseTimeToLiveResponse {
+        let response = LeaseTimeToLiveResponse {
             header: header(&keys, None, known.revision()),
             id,
             // Whole seconds, and never all of them: some of its time is always over.
             ttl: (left_ms.saturating_sub(1) / 1_000) as i64,
             granted_ttl: known.lease(id).map_or(0, |lease| lease.seconds),
-            keys: leased,
-        }))
+            keys: Vec::new(),
+        };
+        if !with_keys {
+            return Ok(Response::new(response));
+        }
+        let (visits, _) = known.keys_of(id).size_hint();
+        let service = self.service.clone();
+        let list = move || {
+            service.access().permit_lease(Operation::Read, &known, id)?;
+            let leased = known.keys_of(id).collect();
+            Ok::<_, ServiceError>(LeaseTimeToLiveResponse { keys: leased, ..response })
+        };
+        Ok(respond(keys.scan(visits, list).await.map_err(to_status)?))
     }
 
     async fn lease_leases(&self, _: Request<LeaseLeasesRequest>) -> Reply<LeaseLeasesResponse> {

@@ -4,6 +4,7 @@ use super::*;
 use crate::{kv::only_if, range_stream};
 use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_INLINE_VISITS_MAX};
 use balsa_common::wire::etcd::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use balsa_server::stub::serving::exhaust;
 
 #[tokio::test]
 async fn reads_of_many_keys_are_complete_and_a_physical_compaction_frees_them() {
@@ -27,6 +28,23 @@ async fn reads_of_many_keys_are_complete_and_a_physical_compaction_frees_them() 
 
     etcd.must("Compact", json!({"revision": 4, "physical": true})).await;
     assert!(!keys.local().needs_sweep());
+}
+
+#[tokio::test]
+async fn the_many_keys_of_a_lease_are_listed_like_a_large_range() {
+    let (stub, etcd) = start().await;
+    etcd.grant(&[7]).await;
+    let count = KEYS_INLINE_VISITS_MAX + 1;
+    let put = |number| PutRequest { key: format!("k{number}").into(), lease: 7, ..PutRequest::default() };
+    let success = (0..count).map(|number| RequestOp { request: Some(Request::RequestPut(put(number))) }).collect();
+    stub.keys().await.transact(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
+
+    let taken = exhaust(&stub.service.budgets().key_scans);
+    assert_eq!(etcd.must("LeaseTimeToLive", json!({"ID": 7})).await["grantedTTL"], 600);
+    let mut listing = etcd.begin("LeaseTimeToLive", json!({"ID": 7, "keys": true}));
+    assert_eq!(listing.heard().await, NOTHING);
+    drop(taken);
+    assert_eq!(listing.next().await["keys"].as_array().map(Vec::len), Some(count));
 }
 
 #[tokio::test]
