@@ -40,7 +40,7 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
         response.to_string()
     };
     let mut seen = service.schemas().newest_schemas().await?;
-    let (mut decision, mut turn) = (decide(&seen.registry).run().await?, None);
+    let (mut decision, mut turn) = (decide(&seen.registry).run(service).await?, None);
     loop {
         match &decision {
             // Producers register their schema at every start. That changes nothing, so it does not queue.
@@ -56,10 +56,10 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
         seen = now;
         if !survives {
             let job = decide(&seen.registry);
-            let Some(quick) = job.run_if_quick().await else {
+            let Some(quick) = job.run_if_quick(service).await else {
                 // Other writers must not wait for a slow check.
                 turn = None;
-                decision = job.run_slowly().await?;
+                decision = job.run_slowly(service).await?;
                 continue;
             };
             decision = quick?;

@@ -87,7 +87,7 @@ pub async fn schema_by_id(service: &Service, id: u32) -> Result<Arc<Schema>> {
     })?;
     match parsed::cached(&definition) {
         Some(schema) => Ok(schema),
-        None => Job::new(move |_| parsed::stored(&registry, &definition)).run().await,
+        None => Job::new(move |_| parsed::stored(&registry, &definition)).run(service).await,
     }
 }
 
@@ -114,7 +114,7 @@ async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[
         request::parse(method, path_and_query, body)?
     } else {
         let (method, path_and_query, body) = (method.to_owned(), path_and_query.to_owned(), body.to_vec());
-        Job::new(move |_| request::parse(&method, &path_and_query, &body)).run().await?
+        Job::new(move |_| request::parse(&method, &path_and_query, &body)).run(service).await?
     };
     permissions::permit(service, &request)?;
     options.shows_guids = guids == Guids::Shown;
@@ -140,13 +140,14 @@ async fn answer(service: Service, read: Read, options: Options) -> Result<String
     };
     let is_quick = !options.serialized
         && matches!(read, Read::Schema(..) | Read::Guid(_) | Read::Version(..) | Read::Config(_) | Read::Mode(_));
+    let caller = service.clone();
     let work = move |interrupt: &Interrupt| {
-        let may = |operation: Operation, subject: &str| service.access().may_on_subject(operation, subject);
+        let may = |operation: Operation, subject: &str| caller.access().may_on_subject(operation, subject);
         Reader { registry: &registry, options: &options, may: &may, interrupt }.answer(&read)
     };
     match is_quick {
         true => work(&Interrupt::default()),
-        false => Job::new(work).run().await,
+        false => Job::new(work).run(&service).await,
     }
 }
 

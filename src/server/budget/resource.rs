@@ -93,6 +93,9 @@ pub const SLOW_WORKERS: Resource = count("slow_request_threads", 1, None).waitin
 pub const PASSWORD_CHECKS: Resource = count("password_checks", 1, None).waiting(Duration::from_secs(5));
 /// Parsing cannot be interrupted, so a crowd of large requests would delay the small ones.
 pub const LARGE_SCHEMAS: Resource = count("large_schema_requests", 4, None).waiting(LONG_TIMEOUT);
+/// The registry's computations, and those of them that were not quick.
+pub const SCHEMA_WORKERS: Resource = count("schema_threads", 1, None).waiting(Duration::MAX);
+pub const SLOW_SCHEMA_WORKERS: Resource = count("slow_schema_threads", 1, None).waiting(Duration::MAX);
 /// Work queues that are being created. All workers of a new group ask for the same ones.
 pub const NEW_QUEUES: Resource = Resource { reserve: 1_024, ..count("new_queues", 1_024, None) };
 pub const HTTP_STREAMS: Resource = count("http_streams", HTTP_STREAMS_MAX, RESPONSE);

@@ -43,6 +43,8 @@ budgets! {
     slow_workers: SLOW_WORKERS,
     password_checks: PASSWORD_CHECKS,
     large_schemas: LARGE_SCHEMAS,
+    schema_workers: SCHEMA_WORKERS,
+    slow_schema_workers: SLOW_SCHEMA_WORKERS,
     new_queues: NEW_QUEUES,
     http_streams: HTTP_STREAMS,
 }
