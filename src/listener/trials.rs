@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tonic::transport::server::Connected;
 
@@ -32,7 +31,6 @@ pub(super) struct Connections {
     metrics: Arc<Metrics>,
     lifetime: Duration,
     open: OpenConnections,
-    handshake_steps: Arc<Semaphore>,
     pub unauthenticated: Unauthenticated,
 }
 
@@ -68,8 +66,7 @@ struct Trial {
 impl Connections {
     pub fn new(metrics: Arc<Metrics>, open: OpenConnections) -> Connections {
         let lifetime = Duration::from_millis(HTTP1_CONNECTION_MS_MAX);
-        let handshake_steps = Arc::new(Semaphore::new(2 * tokio::runtime::Handle::current().metrics().num_workers()));
-        Connections { metrics, lifetime, open, handshake_steps, unauthenticated: Unauthenticated::default() }
+        Connections { metrics, lifetime, open, unauthenticated: Unauthenticated::default() }
     }
 
     /// Takes in a new connection.
@@ -156,7 +153,7 @@ impl Connection<Stream> {
         let _place = all.open.handshakes(port).take(&account, 1).await.map_err(io::Error::other)?;
         let steps = async {
             loop {
-                let turn = all.handshake_steps.acquire().await;
+                let turn = all.open.handshake_steps(port).take(&account, 1).await;
                 tokio::task::yield_now().await;
                 let step = poll_fn(|context| {
                     stay.poll_trial(context)?;
@@ -395,6 +392,21 @@ mod tests {
         assert_eq!(silent.first_byte().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
         let secured = silent.secured(&connections(SHORT), &tls.current().unwrap(), Port::Clients).await;
         assert_eq!(secured.err().map(|error| error.kind()), Some(io::ErrorKind::TimedOut));
+    }
+
+    #[tokio::test]
+    async fn a_handshake_waits_for_the_budget_of_steps() {
+        use balsa_server::tls::stub::{CertificateFile, LASTING};
+        use balsa_server::tls::TlsMode::Only;
+        let tls = CertificateFile::new(LASTING).tls(Only, Only, &balsa_common::telemetry::silent_logger());
+        let (all, certificates) = (connections(LONG), tls.current().unwrap());
+        let (connection, _client) = connect_by_tcp(&all).await;
+        connection.stay.arrival.account().close(); // its first step fails
+        let taken = balsa_server::stub::serving::exhaust(all.open.handshake_steps(Port::Clients));
+        let mut secured = pin!(connection.secured(&all, &certificates, Port::Clients));
+        assert!((0..10).all(|_| secured.as_mut().now_or_never().is_none()));
+        drop(taken);
+        assert_eq!(secured.await.err().map(|error| error.kind()), Some(io::ErrorKind::ConnectionAborted));
     }
 
     #[tokio::test]

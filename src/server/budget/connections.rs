@@ -1,6 +1,6 @@
 //! The open connections of both ports. The listener admits and closes them, and the service reports on them.
 
-use super::resource::{CONNECTIONS, HANDSHAKES};
+use super::resource::{CONNECTIONS, HANDSHAKES, HANDSHAKE_STEPS};
 use super::usage::Shortages;
 use super::{lock, Account, Budget, ClientName, Pressure, Resource, ResourceUsage};
 use crate::arrival::Port;
@@ -14,6 +14,7 @@ pub struct OpenConnections {
     state: Arc<Mutex<State>>,
     /// For each port, so that clients delay no peer.
     handshakes: [Budget; 2],
+    handshake_steps: [Budget; 2],
 }
 
 #[derive(Default)]
@@ -38,7 +39,16 @@ pub struct Registration(Arc<Mutex<State>>, u64);
 
 impl Default for OpenConnections {
     fn default() -> OpenConnections {
-        OpenConnections { state: Arc::default(), handshakes: [HANDSHAKES; 2].map(Budget::new) }
+        #[cfg(not(madsim))]
+        let threads = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        #[cfg(madsim)]
+        let threads = 1;
+        let steps = Resource { limit: threads * HANDSHAKE_STEPS.limit, ..HANDSHAKE_STEPS };
+        OpenConnections {
+            state: Arc::default(),
+            handshakes: [HANDSHAKES; 2].map(Budget::new),
+            handshake_steps: [steps; 2].map(Budget::new),
+        }
     }
 }
 
@@ -71,6 +81,11 @@ impl OpenConnections {
     #[must_use]
     pub fn handshakes(&self, port: Port) -> &Budget {
         &self.handshakes[port as usize]
+    }
+
+    #[must_use]
+    pub fn handshake_steps(&self, port: Port) -> &Budget {
+        &self.handshake_steps[port as usize]
     }
 
     pub fn set_limit(&self, limit: usize) {

@@ -103,5 +103,7 @@ pub const HANDSHAKES: Resource = Resource {
     stall_max: Duration::from_secs(3),
     ..count("tls_handshakes", HANDSHAKES_MAX, REQUEST).waiting(Duration::from_secs(60))
 };
+/// A step of a handshake takes milliseconds of CPU. The limit is for each network thread.
+pub const HANDSHAKE_STEPS: Resource = count("tls_handshake_steps", 2, None).waiting(Duration::MAX);
 /// The process's limit of descriptors decides this one.
 pub const CONNECTIONS: Resource = count("connections", 0, None);

@@ -63,7 +63,7 @@ impl Clients<'_> {
     }
 
     fn add_holdings(self, rows: &mut [ClientUsage], by_account: &BTreeMap<u64, usize>) {
-        for usage in self.state.budgets.usage() {
+        for usage in self.usage_of_budgets() {
             let mut amounts = BTreeMap::<usize, u64>::new();
             for (account, amount) in &usage.holders {
                 if let Some(index) = by_account.get(&account.id()) {

@@ -63,9 +63,15 @@ impl Clients<'_> {
     /// The use of each resource of this node.
     #[must_use]
     pub fn usage(self) -> Vec<ResourceUsage> {
+        let mut all = self.usage_of_budgets();
+        all.extend(self.state.connections.get().map(OpenConnections::usage));
+        all
+    }
+
+    fn usage_of_budgets(self) -> Vec<ResourceUsage> {
         let mut all = self.state.budgets.usage();
-        if let Some(connections) = self.state.connections.get() {
-            all.extend([connections.handshakes(Port::Clients).usage(), connections.usage()]);
+        if let Some(open) = self.state.connections.get() {
+            all.extend([open.handshakes(Port::Clients).usage(), open.handshake_steps(Port::Clients).usage()]);
         }
         all
     }
