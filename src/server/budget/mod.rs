@@ -24,6 +24,7 @@ pub use usage::{Pressure, ResourceUsage};
 use std::cmp::Reverse;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::collections::BTreeSet;
+use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -160,6 +161,15 @@ impl Budget {
             self.close_stalled(&mut state, account, 0);
         }
         reservation
+    }
+
+    /// For work that waits in a queue which knows no accounts. It counts once it has taken long, and is never refused.
+    pub async fn count_delay<T>(&self, account: &Account, mut work: impl Future<Output = T> + Unpin) -> T {
+        if let Ok(result) = timeout(LONG_WAIT, &mut work).await {
+            return result;
+        }
+        let _counted = self.charge(account, 1);
+        work.await
     }
 
     /// What a claim could take without waiting, apart from the reserve.

@@ -78,6 +78,10 @@ pub const READS: Resource = bytes("read_memory", READS_HELD_BYTES_MAX, RESPONSE)
 pub const LARGE_READS: Resource = bytes("large_read_memory", LARGE_READS_HELD_BYTES_MAX, RESPONSE).with_reserve();
 /// What the transport buffers from another node while a client has yet to take a response.
 pub const FORWARDED_READS: Resource = bytes("forwarded_read_memory", READS_HELD_BYTES_MAX, RESPONSE).with_reserve();
+/// Reads that have waited long for a disk, or for the archive's downloads. Those have queues of about these widths, which
+/// the node's own tasks share, so these two only count.
+pub const DISK_READS: Resource = count("delayed_disk_reads", 6, None);
+pub const ARCHIVE_READS: Resource = count("delayed_archive_reads", 64, None);
 pub const KEY_SCANS: Resource =
     bytes("key_scan_memory", KEYS_HELD_BYTES_MAX, None).with_reserve().waiting(LONG_TIMEOUT);
 pub const KEY_RESPONSES: Resource =

@@ -34,6 +34,8 @@ budgets! {
     reads: READS,
     large_reads: LARGE_READS,
     forwarded_reads: FORWARDED_READS,
+    disk_reads: DISK_READS,
+    archive_reads: ARCHIVE_READS,
     key_scans: KEY_SCANS,
     key_responses: KEY_RESPONSES,
     watches: WATCHES,

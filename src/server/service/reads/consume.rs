@@ -29,6 +29,7 @@ use balsa_storage::segments::ReadBatch;
 use futures::future::{join_all, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
 
@@ -322,10 +323,13 @@ impl Reads<'_> {
     async fn attempt_read(self, position: &Position, size: ReadSize, room: Result<ReadRoom, Cause>) -> Attempt {
         let room = room?;
         let (group, bytes_max) = (position.target.group(), room.bytes_max);
-        let outcome = match position.reads_committed {
-            true => self.router.read_stable(group, position.offset, bytes_max).await,
-            false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
-        };
+        let read = pin!(async {
+            match position.reads_committed {
+                true => self.router.read_stable(group, position.offset, bytes_max).await,
+                false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
+            }
+        });
+        let outcome = self.service.budgets().disk_reads.count_delay(self.service.account(), read).await;
         let (outcome, aborts) =
             outcome.map_err(|source| Cause::Command { what: position.target.to_string(), source })?;
         let bytes = match &outcome {
@@ -395,10 +399,12 @@ impl Reads<'_> {
             }
             grown.push(async move {
                 let group = position.target.group();
-                if self.router.is_remote(group, seen)
-                    && Box::pin(self.router.preload(group, seen, position.reads_committed)).await.is_err()
-                {
-                    sleep(FAILURE_PAUSE).await;
+                if self.router.is_remote(group, seen) {
+                    let download = Box::pin(self.router.preload(group, seen, position.reads_committed));
+                    let budget = &self.service.budgets().archive_reads;
+                    if budget.count_delay(self.service.account(), download).await.is_err() {
+                        sleep(FAILURE_PAUSE).await;
+                    }
                 }
                 // The last view of a driver that has ended stays as it is: waiting for it again would never yield.
                 view.wait_for(|view| {

@@ -20,6 +20,7 @@ use balsa_group::driver::{CommandError, ReadOutcome, TailPoint};
 use balsa_state::catalog::QuotaKind;
 use balsa_storage::segments::{ReadBatch, SegmentsError};
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{timeout, Instant};
@@ -253,7 +254,8 @@ impl Reads<'_> {
         if !self.router.is_remote(target.group(), from) {
             return Ok(());
         }
-        match Box::pin(self.router.preload(target.group(), from, reads_committed)).await {
+        let download = Box::pin(self.router.preload(target.group(), from, reads_committed));
+        match self.service.budgets().archive_reads.count_delay(self.service.account(), download).await {
             Err(error) if !error.is_corruption() => Err(Cause::of_read(target.to_string(), error)),
             _ => Ok(()),
         }
@@ -436,7 +438,8 @@ impl Cursor {
             self.service.reads().await_archive(&self.target, self.next, true).await?;
             let room = memory.room_to_read(self.bytes_max, size).await?;
             let bytes_max = self.service.quotas().limit_to_quota(room.bytes_max);
-            let outcome = self.service.router().read_stable(self.target.group(), self.next, bytes_max).await;
+            let read = self.service.router().read_stable(self.target.group(), self.next, bytes_max);
+            let outcome = self.service.budgets().disk_reads.count_delay(self.service.account(), pin!(read)).await;
             let (mut outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
             if let ReadOutcome::Batches(batches) = &mut outcome {
                 let last = batches.last().map(|last| (last.end(), last.hash));

@@ -4,7 +4,7 @@ use super::*;
 use crate::stub::serving::{exhaust, used};
 use balsa_client::ReadFrom;
 use balsa_common::ids::{Offset, Term};
-use balsa_group::driver::ReadOutcome;
+use balsa_group::driver::{DriverRequest, ReadOutcome};
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -48,6 +48,28 @@ async fn a_consumer_that_wants_more_holds_no_memory_and_reads_nothing_until_the_
     stub.driver().group(group).records.faults.clear();
     stub.stop();
     assert_eq!(at_once(waiting).await.remove(0).unwrap().batches.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_counts_as_delayed_only_once_it_has_waited_long() {
+    let (stub, _, positions) = reader_at(0).await;
+    let mut unanswered = Vec::new();
+    stub.driver().script = Some(Box::new(move |request| match request {
+        DriverRequest::Read { reply, .. } => {
+            unanswered.push(reply);
+            None
+        }
+        other => Some(other),
+    }));
+    let delayed = &stub.service.budgets().disk_reads;
+    let mut waiting = Box::pin(stub.service.reads().read_all(&positions, 1, 1 << 20, HOUR));
+    assert!(waits(&mut waiting).await);
+    assert_eq!(used(delayed).await, 0);
+    tokio::time::advance(Duration::from_millis(1_100)).await;
+    assert!(waits(&mut waiting).await);
+    assert_eq!(used(delayed).await, 1);
+    drop(waiting);
+    assert_eq!(used(delayed).await, 0);
 }
 
 #[tokio::test]
