@@ -15,21 +15,43 @@ const ELEMENTS_MAX: usize = 100_000;
 /// The bytes that a request would have if each element repeated the strings of the structures around it. Handlers do copy a
 /// topic's name for each partition.
 const REPEATED_BYTES_MAX: usize = 64 << 20;
+/// An estimate for one element of a request: its decoded form, a handler's state for it, and a short answer or error.
+const ELEMENT_BYTES: usize = 512;
 
 /// A request can't be read: its connection ends.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("malformed Kafka request: {0}")]
 pub struct Malformed(pub &'static str);
 
+/// What the remaining lists of a message may contain.
+pub(crate) struct ListLimits {
+    elements_left: usize,
+    repeated_bytes_left: usize,
+}
+
+impl ListLimits {
+    pub fn of_request() -> ListLimits {
+        ListLimits { elements_left: ELEMENTS_MAX, repeated_bytes_left: REPEATED_BYTES_MAX }
+    }
+
+    /// Counts a list of `len` elements, inside structures whose strings have `string_bytes`.
+    pub fn count(&mut self, len: usize, string_bytes: usize) -> Result<(), Malformed> {
+        self.elements_left = self.elements_left.checked_sub(len).ok_or(Malformed("it has too many elements"))?;
+        let left = self.repeated_bytes_left.checked_sub(len.saturating_mul(string_bytes));
+        self.repeated_bytes_left = left.ok_or(Malformed("it has too many elements for the length of its names"))?;
+        Ok(())
+    }
+}
+
 /// Reads fields of a message of some version.
 pub struct Reader {
     rest: Bytes,
     version: i16,
     is_flexible: bool,
-    elements_left: usize,
-    repeated_bytes_left: usize,
+    limits: ListLimits,
     /// Of the structures that are being read.
     string_bytes: usize,
+    element_bytes: usize,
 }
 
 impl Reader {
@@ -38,15 +60,20 @@ impl Reader {
             rest: message,
             version,
             is_flexible,
-            elements_left: ELEMENTS_MAX,
-            repeated_bytes_left: REPEATED_BYTES_MAX,
+            limits: ListLimits::of_request(),
             string_bytes: 0,
+            element_bytes: 0,
         }
     }
 
     /// For a response, which may list all partitions of a large cluster.
     pub(crate) fn with_long_lists(self) -> Reader {
-        Reader { elements_left: 100 * ELEMENTS_MAX, repeated_bytes_left: usize::MAX, ..self }
+        Reader { limits: ListLimits { elements_left: 100 * ELEMENTS_MAX, repeated_bytes_left: usize::MAX }, ..self }
+    }
+
+    /// An estimate of the memory that it takes to handle the elements that were read.
+    pub(crate) fn element_bytes(&self) -> usize {
+        self.element_bytes
     }
 
     pub fn version(&self) -> i16 {
@@ -167,6 +194,15 @@ pub(crate) fn distinct<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> V
 pub trait Field: Sized {
     fn read(from: &mut Reader) -> Result<Self, Malformed>;
     fn write(&self, into: &mut Writer);
+
+    /// The size of its strings, byte arrays and lists. Record batches do not count, because they have their own budget.
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+}
+
+pub(crate) fn memory_of<T: Field>(field: &T) -> usize {
+    size_of::<T>() + field.heap_bytes()
 }
 
 macro_rules! numbers {
@@ -219,6 +255,10 @@ impl Field for Option<String> {
     fn write(&self, into: &mut Writer) {
         into.text(self.as_deref());
     }
+
+    fn heap_bytes(&self) -> usize {
+        self.as_ref().map_or(0, String::len)
+    }
 }
 
 impl Field for String {
@@ -228,6 +268,10 @@ impl Field for String {
 
     fn write(&self, into: &mut Writer) {
         into.text(Some(self));
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.len()
     }
 }
 
@@ -241,6 +285,10 @@ impl Field for Option<Bytes> {
         into.len::<false>(self.as_ref().map(Bytes::len));
         into.open.put_slice(self.as_deref().unwrap_or_default());
     }
+
+    fn heap_bytes(&self) -> usize {
+        self.as_ref().map_or(0, Bytes::len)
+    }
 }
 
 impl Field for Bytes {
@@ -251,6 +299,10 @@ impl Field for Bytes {
     fn write(&self, into: &mut Writer) {
         into.len::<false>(Some(self.len()));
         into.open.put_slice(self);
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.len()
     }
 }
 
@@ -275,10 +327,12 @@ impl Field for Batches {
 impl<T: Field> Field for Option<Vec<T>> {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
         let Some(len) = from.len::<false>()? else { return Ok(None) };
-        from.elements_left = from.elements_left.checked_sub(len).ok_or(Malformed("it has too many elements"))?;
         let around = from.string_bytes;
-        let left = from.repeated_bytes_left.checked_sub(len.saturating_mul(around));
-        from.repeated_bytes_left = left.ok_or(Malformed("it has too many elements for the length of its names"))?;
+        from.limits.count(len, around)?;
+        // Single bytes, such as the types of acknowledgements, get no answers of their own.
+        if size_of::<T>() > 1 {
+            from.element_bytes += len * (ELEMENT_BYTES + around);
+        }
         let mut list = Vec::new();
         for _ in 0..len {
             list.push(T::read(from)?);
@@ -291,6 +345,10 @@ impl<T: Field> Field for Option<Vec<T>> {
         into.len::<false>(self.as_ref().map(Vec::len));
         self.iter().flatten().for_each(|element| element.write(into));
     }
+
+    fn heap_bytes(&self) -> usize {
+        self.iter().flatten().map(memory_of::<T>).sum()
+    }
 }
 
 impl<T: Field> Field for Vec<T> {
@@ -301,6 +359,10 @@ impl<T: Field> Field for Vec<T> {
     fn write(&self, into: &mut Writer) {
         into.len::<false>(Some(self.len()));
         self.iter().for_each(|element| element.write(into));
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.iter().map(memory_of::<T>).sum()
     }
 }
 

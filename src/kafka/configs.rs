@@ -2,7 +2,7 @@
 //!
 //! The tables of settings are `TOPIC_SETTINGS` and `GROUP_SETTINGS`. This module maps their types to Kafka's codes.
 
-use super::connection::Header;
+use super::connection::{End, Header};
 use super::errors::{self, to_fields, to_refusal, to_refusal_of_topic, Refusal};
 use super::messages::*;
 use super::node_configs::broker_name;
@@ -108,9 +108,9 @@ pub(super) fn topic_configs(
 impl Handlers {
     pub(super) async fn describe_configs(
         &self,
-        _: &Header,
+        header: &Header,
         request: DescribeConfigsRequest,
-    ) -> DescribeConfigsResponse {
+    ) -> Result<DescribeConfigsResponse, End> {
         let mut results = Vec::new();
         for DescribeConfigsResource { resource_type, resource_name, configuration_keys } in request.resources {
             let is_wanted = |config: &DescribedConfig| {
@@ -141,9 +141,10 @@ impl Handlers {
                 }
             }
             let (error_code, error_message) = to_fields(found.map(drop));
-            results.push(DescribedConfigs { error_code, error_message, resource_type, resource_name, configs });
+            let described = DescribedConfigs { error_code, error_message, resource_type, resource_name, configs };
+            results.push(self.counted(header, described)?);
         }
-        DescribeConfigsResponse { results, throttle_time_ms: 0 }
+        Ok(DescribeConfigsResponse { results, throttle_time_ms: 0 })
     }
 
     async fn configs_of(&self, topic: &str) -> Result<Vec<DescribedConfig>, ServiceError> {

@@ -6,8 +6,8 @@
 //! Both directions have a small buffer, because librdkafka sends a separate request for each partition. Responses that are
 //! ready together share one write; none waits for a later one.
 //!
-//! A request is read once memory is reserved for it; very large ones are streamed (`parts`). A malformed request closes
-//! only its own connection. `patience` limits how long a Produce waits.
+//! A request is read once memory is reserved for it; very large ones are streamed (`parts`). `memory` counts what it takes
+//! beyond its size. A malformed request closes only its own connection. `patience` limits how long a Produce waits.
 
 use super::apis::{self, Api};
 use super::client_side::Asked;
@@ -16,7 +16,8 @@ use super::delayed::{Age, DelayGuard};
 use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
 use super::fetch_session::FetchSession;
 use super::inbox::Inbox;
-use super::messages::{read, ApiVersionsResponse, FetchRequest, ProduceRequest, ProduceResponse, ShareFetchRequest};
+use super::memory::RequestMemory;
+use super::messages::{ApiVersionsResponse, FetchRequest, ProduceRequest, ProduceResponse, ShareFetchRequest};
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
 use super::renewal::Renewal;
@@ -66,6 +67,7 @@ pub struct Header {
     correlation: i32,
     pub(super) caller: Arc<Caller>,
     pub(super) age: Age,
+    pub(super) memory: Mutex<RequestMemory>,
     _call: OpenCall,
 }
 
@@ -116,6 +118,8 @@ pub(super) enum End {
     /// What it is: a request and its version.
     #[error("cannot parse {request}: {why}")]
     Unreadable { request: String, why: Malformed },
+    #[error("{request} needs more than {bytes_max} bytes of memory; the client must ask for less at a time")]
+    TooLarge { request: String, bytes_max: usize },
     #[error("{0}")]
     NotServed(NotServed),
     /// The client uses `acks=0`. Closing the connection makes it look up the leader again.
@@ -344,14 +348,23 @@ impl Header {
             correlation,
             caller: caller.clone(),
             age: caller.delays.arrived(key, version),
+            memory: Mutex::default(),
         }))
     }
 
     pub(super) fn body<T: Field>(&self, body: Bytes) -> Result<T, End> {
-        read(Reader::new(body, self.version, self.api.is_flexible(self.version))).map_err(|why| {
-            let request = format!("{} version {}", apis::name(self.api.key), self.version);
-            End::Unreadable { request, why }
-        })
+        self.measured_body(body).map(|(request, _)| request)
+    }
+
+    /// The same, with [`Reader::element_bytes`].
+    pub(super) fn measured_body<T: Field>(&self, body: Bytes) -> Result<(T, usize), End> {
+        let mut fields = Reader::new(body, self.version, self.api.is_flexible(self.version));
+        let request = T::read(&mut fields).map_err(|why| End::Unreadable { request: self.request_name(), why })?;
+        Ok((request, fields.element_bytes()))
+    }
+
+    pub(super) fn request_name(&self) -> String {
+        format!("{} version {}", apis::name(self.api.key), self.version)
     }
 
     /// For another request of this kind and version, and its answer.
@@ -432,8 +445,7 @@ impl Handlers {
 
     pub(super) fn log_refusal(&self, header: &Header, reason: &dyn fmt::Display) {
         let client: String = header.client.chars().take(CLIENT_TOLD_CHARS).collect();
-        let request = format!("{} version {}", apis::name(header.api.key), header.version);
-        self.service.monitoring().log_refusal((&header.caller.host, &client), &request, reason);
+        self.service.monitoring().log_refusal((&header.caller.host, &client), &header.request_name(), reason);
     }
 
     /// Takes a request. What is to be in order with the next one is done now, the rest by the returned future.
@@ -459,6 +471,7 @@ impl Handlers {
                     correlation,
                     caller: client.clone(),
                     age: Age::Unknown,
+                    memory: Mutex::default(),
                     _call: client.account.begin_call("kafka", ""),
                 };
                 return Ok(Box::pin(std::future::ready(header.answer(&refused, Vec::new()))));
@@ -491,66 +504,66 @@ impl Handlers {
     async fn answer(&self, header: &Header, body: Bytes) -> Answer {
         macro_rules! answer {
             ($handler:ident) => {
-                header.answer(&self.$handler(header, header.body(body)?).await, Vec::new())
+                header.answer(&self.$handler(header, self.decode(header, body)?).await, Vec::new())
             };
             ($handler:ident?) => {{
-                let response = self.$handler(header, header.body(body)?).await?;
+                let response = self.$handler(header, self.decode(header, body)?).await?;
                 header.answer(&response, Vec::new())
             }};
             (lookup $handler:ident) => {{
-                let response = self.$handler(header, header.body(body)?).await;
+                let response = self.$handler(header, self.decode(header, body)?).await;
                 header.answer(&self.unless_isolated(header, response)?, Vec::new())
             }};
         }
         match header.api.key {
             apis::FETCH => {
-                let mut request: FetchRequest = header.body(body)?;
+                let mut request: FetchRequest = self.decode(header, body)?;
                 self.limit_wait(&mut request.max_wait_ms);
                 let (fetched, rooms) = self.fetch_in_session(header, request).await;
                 header.answer(&fetched, rooms)
             }
             apis::SHARE_FETCH => {
-                let mut request: ShareFetchRequest = header.body(body)?;
+                let mut request: ShareFetchRequest = self.decode(header, body)?;
                 self.limit_wait(&mut request.max_wait_ms);
                 let (fetched, rooms) = self.share_fetch(header, request).await;
                 header.answer(&fetched, rooms)
             }
-            apis::LIST_OFFSETS => answer!(list_offsets),
+            apis::LIST_OFFSETS => answer!(list_offsets?),
             apis::METADATA => answer!(lookup metadata),
             apis::OFFSET_COMMIT => answer!(offset_commit),
-            apis::OFFSET_FETCH => answer!(offset_fetch),
+            apis::OFFSET_FETCH => answer!(offset_fetch?),
             apis::FIND_COORDINATOR => answer!(lookup find_coordinator),
             apis::JOIN_GROUP => answer!(join_group),
             apis::HEARTBEAT => answer!(heartbeat),
             apis::LEAVE_GROUP => answer!(leave_group),
             apis::SYNC_GROUP => answer!(sync_group),
-            apis::DESCRIBE_GROUPS => answer!(describe_groups),
+            apis::DESCRIBE_GROUPS => answer!(describe_groups?),
             apis::CONSUMER_GROUP_HEARTBEAT => answer!(consumer_group_heartbeat),
-            apis::CONSUMER_GROUP_DESCRIBE => answer!(consumer_group_describe),
+            apis::CONSUMER_GROUP_DESCRIBE => answer!(consumer_group_describe?),
             apis::LIST_CONFIG_RESOURCES => answer!(list_config_resources),
             apis::DESCRIBE_TOPIC_PARTITIONS => answer!(describe_topic_partitions),
             apis::SHARE_GROUP_HEARTBEAT => answer!(share_group_heartbeat),
-            apis::SHARE_GROUP_DESCRIBE => answer!(share_group_describe),
+            apis::SHARE_GROUP_DESCRIBE => answer!(share_group_describe?),
             apis::SHARE_ACKNOWLEDGE => answer!(share_acknowledge),
-            apis::DESCRIBE_SHARE_GROUP_OFFSETS => answer!(describe_share_group_offsets),
+            apis::DESCRIBE_SHARE_GROUP_OFFSETS => answer!(describe_share_group_offsets?),
             apis::ALTER_SHARE_GROUP_OFFSETS => answer!(alter_share_group_offsets),
             apis::DELETE_SHARE_GROUP_OFFSETS => answer!(delete_share_group_offsets),
             apis::LIST_GROUPS => answer!(list_groups),
             apis::API_VERSIONS => answer!(api_versions),
-            apis::CREATE_TOPICS => answer!(create_topics),
+            apis::CREATE_TOPICS => answer!(create_topics?),
             apis::DELETE_TOPICS => answer!(delete_topics),
-            apis::DELETE_RECORDS => answer!(delete_records),
+            apis::DELETE_RECORDS => answer!(delete_records?),
             apis::INIT_PRODUCER_ID => answer!(init_producer_id),
-            apis::OFFSET_FOR_LEADER_EPOCH => answer!(epoch_ends),
+            apis::OFFSET_FOR_LEADER_EPOCH => answer!(epoch_ends?),
             apis::ADD_PARTITIONS_TO_TXN => answer!(add_partitions_to_txn?),
             apis::ADD_OFFSETS_TO_TXN => answer!(add_offsets_to_txn?),
             apis::END_TXN => answer!(end_txn?),
             apis::TXN_OFFSET_COMMIT => answer!(txn_offset_commit?),
             apis::WRITE_TXN_MARKERS => answer!(write_txn_markers),
-            apis::DESCRIBE_PRODUCERS => answer!(describe_producers),
-            apis::DESCRIBE_TRANSACTIONS => answer!(describe_transactions),
+            apis::DESCRIBE_PRODUCERS => answer!(describe_producers?),
+            apis::DESCRIBE_TRANSACTIONS => answer!(describe_transactions?),
             apis::LIST_TRANSACTIONS => answer!(list_transactions),
-            apis::DESCRIBE_CONFIGS => answer!(describe_configs),
+            apis::DESCRIBE_CONFIGS => answer!(describe_configs?),
             apis::ALTER_CONFIGS => answer!(alter_configs),
             apis::ALTER_REPLICA_LOG_DIRS => answer!(alter_log_dirs),
             apis::DESCRIBE_LOG_DIRS => answer!(describe_log_dirs),

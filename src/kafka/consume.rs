@@ -1,7 +1,7 @@
 //! Fetches and offset lookups. Batches are returned as stored: a `read_committed` consumer drops aborted ones itself.
 
 use super::codec::Batches;
-use super::connection::Header;
+use super::connection::{End, Header};
 use super::errors::{self, code_of, code_of_read, NONE, UNKNOWN_TOPIC_OR_PARTITION};
 use super::leader_epochs::{to_epoch, to_term};
 use super::messages::*;
@@ -207,7 +207,11 @@ impl Handlers {
         (target.topic_id().0 == *id).then_some(target).ok_or_else(|| Cause::UnknownTopic(name).into())
     }
 
-    pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    pub(super) async fn list_offsets(
+        &self,
+        header: &Header,
+        request: ListOffsetsRequest,
+    ) -> Result<ListOffsetsResponse, End> {
         let searches = request
             .topics
             .iter()
@@ -219,8 +223,8 @@ impl Handlers {
         let here = |topic, asked| self.list_offset(header, topic, asked, reads_committed);
         let topics = self
             .answer_anywhere(header, request.topics, whole, |it: ListOffsetsResponse| it.topics, here, at_once)
-            .await;
-        ListOffsetsResponse { topics, throttle_time_ms: 0 }
+            .await?;
+        Ok(ListOffsetsResponse { topics, throttle_time_ms: 0 })
     }
 
     async fn list_offset(
@@ -252,12 +256,16 @@ impl Handlers {
 
     /// Consumers ask after each change of leader whether what they have read was cut off the log. Only a restore or a
     /// recovery does that.
-    pub(super) async fn epoch_ends(&self, header: &Header, request: EpochEndsRequest) -> EpochEndsResponse {
+    pub(super) async fn epoch_ends(
+        &self,
+        header: &Header,
+        request: EpochEndsRequest,
+    ) -> Result<EpochEndsResponse, End> {
         let whole = |topics| EpochEndsRequest { topics, ..request };
         let here = |topic, asked| self.epoch_end(topic, asked);
         let topics =
-            self.answer_anywhere(header, request.topics, whole, |it: EpochEndsResponse| it.topics, here, 1).await;
-        EpochEndsResponse { topics, throttle_time_ms: 0 }
+            self.answer_anywhere(header, request.topics, whole, |it: EpochEndsResponse| it.topics, here, 1).await?;
+        Ok(EpochEndsResponse { topics, throttle_time_ms: 0 })
     }
 
     async fn epoch_end(&self, topic: String, asked: EpochPartition) -> EpochEnd {
@@ -328,12 +336,16 @@ impl Handlers {
         }))
     }
 
-    pub(super) async fn delete_records(&self, header: &Header, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    pub(super) async fn delete_records(
+        &self,
+        header: &Header,
+        request: DeleteRecordsRequest,
+    ) -> Result<DeleteRecordsResponse, End> {
         let whole = |topics| DeleteRecordsRequest { topics, ..request };
         let here = |topic, asked| self.trim(topic, asked);
         let topics =
-            self.answer_anywhere(header, request.topics, whole, |it: DeleteRecordsResponse| it.topics, here, 1).await;
-        DeleteRecordsResponse { topics, throttle_time_ms: 0 }
+            self.answer_anywhere(header, request.topics, whole, |it: DeleteRecordsResponse| it.topics, here, 1).await?;
+        Ok(DeleteRecordsResponse { topics, throttle_time_ms: 0 })
     }
 
     async fn trim(&self, topic: String, asked: DeleteRecordsPartition) -> DeletedRecords {

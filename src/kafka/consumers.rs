@@ -1,7 +1,7 @@
 //! Consumer groups and their committed offsets.
 
 use super::codec::distinct;
-use super::connection::Header;
+use super::connection::{End, Header};
 use super::errors::{self, code_of_commit, code_of_group, code_of_offset_fetch, NONE};
 use super::messages::*;
 use super::subscribers::state_name;
@@ -183,18 +183,22 @@ impl Handlers {
         }
     }
 
-    pub(super) async fn offset_fetch(&self, header: &Header, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    pub(super) async fn offset_fetch(
+        &self,
+        header: &Header,
+        request: OffsetFetchRequest,
+    ) -> Result<OffsetFetchResponse, End> {
         if header.version < 8 {
             let (topics, error_code) =
-                self.offsets_of(header, &request.group_id, request.topics, request.require_stable).await;
-            return OffsetFetchResponse { topics, error_code, ..OffsetFetchResponse::default() };
+                self.offsets_of(header, &request.group_id, request.topics, request.require_stable).await?;
+            return Ok(OffsetFetchResponse { topics, error_code, ..OffsetFetchResponse::default() });
         }
         let mut groups = Vec::new();
         for OffsetFetchGroup { group_id, topics, .. } in request.groups {
-            let (topics, error_code) = self.offsets_of(header, &group_id, topics, request.require_stable).await;
+            let (topics, error_code) = self.offsets_of(header, &group_id, topics, request.require_stable).await?;
             groups.push(OffsetFetchedGroup { group_id, topics, error_code });
         }
-        OffsetFetchResponse { groups, ..OffsetFetchResponse::default() }
+        Ok(OffsetFetchResponse { groups, ..OffsetFetchResponse::default() })
     }
 
     /// The offsets in these topics, or in all where there is one.
@@ -204,7 +208,7 @@ impl Handlers {
         group: &str,
         topics: Option<Vec<OffsetFetchTopic>>,
         require_stable: bool,
-    ) -> (Vec<OffsetFetchedTopic>, i16) {
+    ) -> Result<(Vec<OffsetFetchedTopic>, i16), End> {
         let ((offsets, unstable), error_code) =
             match self.service.consumer_groups().committed_and_unstable_offsets(stored_name(group)).await {
                 Ok(offsets) => (offsets, NONE),
@@ -236,7 +240,7 @@ impl Handlers {
                 };
                 Some(OffsetFetchedTopic { name, partitions: known.into_values().collect() })
             });
-            return (all.collect(), error_code);
+            return Ok((self.counted(header, Vec::from_iter(all))?, error_code));
         };
         let mut answers = Vec::new();
         for OffsetFetchTopic { name: asked, partition_indexes } in topics {
@@ -245,7 +249,7 @@ impl Handlers {
             let error_code = match &name {
                 _ if error_code != NONE => error_code,
                 // Clients expect that of the whole group, and ask again.
-                Err(errors::NOT_COORDINATOR) => return (Vec::new(), errors::NOT_COORDINATOR),
+                Err(errors::NOT_COORDINATOR) => return Ok((Vec::new(), errors::NOT_COORDINATOR)),
                 Err(code) => *code,
                 Ok(name) if self.service.access().permit(Operation::Describe, Kind::Topic, name).is_err() => {
                     errors::TOPIC_AUTHORIZATION_FAILED
@@ -254,24 +258,27 @@ impl Handlers {
             };
             let none = |partition_index| OffsetFetchedPartition { partition_index, error_code, ..Default::default() };
             let known = |index: i32| by_topic.get(name.as_ref().ok()?)?.get(&index).cloned();
-            let partitions = partition_indexes.into_iter().map(|index| known(index).unwrap_or_else(|| none(index)));
-            answers.push(OffsetFetchedTopic { partitions: partitions.collect(), name: asked });
+            let mut partitions = Vec::new();
+            for index in partition_indexes {
+                partitions.push(self.counted(header, known(index).unwrap_or_else(|| none(index)))?);
+            }
+            answers.push(OffsetFetchedTopic { partitions, name: asked });
         }
-        (answers, error_code)
+        Ok((answers, error_code))
     }
 
     pub(super) async fn describe_groups(
         &self,
         header: &Header,
         request: DescribeGroupsRequest,
-    ) -> DescribeGroupsResponse {
+    ) -> Result<DescribeGroupsResponse, End> {
         let mut groups = Vec::new();
         for group_id in distinct(request.groups, String::clone) {
             groups.push(match self.service.consumer_groups().consumer_group(stored_name(&group_id)).await {
                 Ok(Some(group)) if !group.is_share => {
                     let authorized_operations =
                         self.authorized_operations(request.include_authorized_operations, Kind::Group, &group_id);
-                    DescribedGroup { authorized_operations, ..to_description(group) }
+                    self.counted(header, DescribedGroup { authorized_operations, ..to_description(group) })?
                 }
                 // Until version 5 a group that nobody ever was in is dead, which is no error.
                 Ok(found) => DescribedGroup {
@@ -289,7 +296,7 @@ impl Handlers {
                 }
             });
         }
-        DescribeGroupsResponse { groups, throttle_time_ms: 0 }
+        Ok(DescribeGroupsResponse { groups, throttle_time_ms: 0 })
     }
 
     pub(super) async fn list_groups(&self, _: &Header, request: ListGroupsRequest) -> ListGroupsResponse {

@@ -21,6 +21,7 @@ mod fetch_session;
 mod inbox;
 mod leader_epochs;
 mod login;
+mod memory;
 pub mod messages;
 mod minority;
 mod node_configs;

@@ -7,7 +7,7 @@
 use super::apis;
 use super::client_side::exchange;
 use super::codec::Field;
-use super::connection::{read_whole, write_parts, Header};
+use super::connection::{read_whole, write_parts, End, Header};
 use super::delayed::{exemption, Age};
 use super::errors::{NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
 use super::messages::*;
@@ -105,7 +105,7 @@ pub(super) trait Topic: Sized {
     /// How the request names it.
     type Name: Clone + Into<RecordsTopic>;
     type Part;
-    type Outcome;
+    type Outcome: Field;
     type Answer: TopicAnswer;
     fn parts(self) -> (Self::Name, Vec<(i32, Self::Part)>);
     fn of(name: &Self::Name, parts: Vec<Self::Part>) -> Self;
@@ -327,7 +327,7 @@ impl Handlers {
         to_topics: fn(A) -> Vec<T::Answer>,
         here: impl Fn(T::Name, T::Part) -> F,
         at_once: usize,
-    ) -> Vec<T::Answer> {
+    ) -> Result<Vec<T::Answer>, End> {
         // Kafka's followers describe producers too, and `kafka-transactions find-hanging` asks them.
         let is_for_any_replica = header.api.key == apis::DESCRIBE_PRODUCERS && !header.caller.others.is_forwarded();
         let elsewhere = if is_for_any_replica || self.forwards_requests(header) {
@@ -345,18 +345,20 @@ impl Handlers {
                 for (_, part) in parts {
                     pending.push(here(name.clone(), part));
                     if pending.len() == at_once {
-                        outcomes.extend(join_all(std::mem::take(&mut pending)).await);
+                        let done = join_all(std::mem::take(&mut pending)).await;
+                        outcomes.extend(self.counted(header, done)?);
                     }
                 }
             }
             outcomes.extend(join_all(pending).await);
             let mut outcomes = outcomes.into_iter();
-            Vec::from_iter(
+            Ok::<_, End>(Vec::from_iter(
                 names.into_iter().map(|(name, count)| T::answer(name, outcomes.by_ref().take(count).collect())),
-            )
+            ))
         };
-        let (mut answers, others) = futures::join!(own, join_all(others));
+        let (answers, others) = futures::join!(own, join_all(others));
+        let mut answers = answers?;
         others.into_iter().flatten().for_each(|topic| add(&mut answers, topic));
-        answers
+        Ok(answers)
     }
 }

@@ -1,7 +1,7 @@
 //! The requests that the coordinator of a share group answers (KIP-932): members and start offsets.
 
 use super::codec::distinct;
-use super::connection::Header;
+use super::connection::{End, Header};
 use super::consumers::partition;
 use super::errors::{self, code_of_group, to_fields, to_refusal};
 use super::messages::*;
@@ -49,12 +49,12 @@ impl Handlers {
 
     pub(super) async fn share_group_describe(
         &self,
-        _: &Header,
+        header: &Header,
         request: ShareGroupDescribeRequest,
-    ) -> ShareGroupDescribeResponse {
+    ) -> Result<ShareGroupDescribeResponse, End> {
         let (mut groups, is_asked) = (Vec::new(), request.include_authorized_operations);
         for group_id in distinct(request.group_ids, String::clone) {
-            groups.push(match self.service.consumer_groups().describe_share_group(&group_id).await {
+            let described = match self.service.consumer_groups().describe_share_group(&group_id).await {
                 Ok(group) => DescribedShareGroup {
                     authorized_operations: self.authorized_operations(is_asked, Kind::Group, &group_id),
                     group_id,
@@ -69,27 +69,29 @@ impl Handlers {
                     let (error_code, error_message) = error_fields(&error);
                     DescribedShareGroup { group_id, error_code, error_message, ..Default::default() }
                 }
-            });
+            };
+            groups.push(self.counted(header, described)?);
         }
-        ShareGroupDescribeResponse { groups, throttle_time_ms: 0 }
+        Ok(ShareGroupDescribeResponse { groups, throttle_time_ms: 0 })
     }
 
     pub(super) async fn describe_share_group_offsets(
         &self,
-        _: &Header,
+        header: &Header,
         request: DescribeShareGroupOffsetsRequest,
-    ) -> DescribeShareGroupOffsetsResponse {
+    ) -> Result<DescribeShareGroupOffsetsResponse, End> {
         let mut groups = Vec::new();
         for DescribeShareOffsetsGroup { group_id, topics } in request.groups {
-            groups.push(match self.start_offsets(&group_id, topics).await {
+            let described = match self.start_offsets(&group_id, topics).await {
                 Ok(topics) => DescribedShareOffsetsGroup { group_id, topics, ..Default::default() },
                 Err(error) => {
                     let (error_code, error_message) = error_fields(&error);
                     DescribedShareOffsetsGroup { group_id, error_code, error_message, topics: Vec::new() }
                 }
-            });
+            };
+            groups.push(self.counted(header, described)?);
         }
-        DescribeShareGroupOffsetsResponse { groups, throttle_time_ms: 0 }
+        Ok(DescribeShareGroupOffsetsResponse { groups, throttle_time_ms: 0 })
     }
 
     /// In these partitions, or in all that have a queue. One without a queue has the offset -1, which is no error.

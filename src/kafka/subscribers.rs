@@ -1,7 +1,7 @@
 //! The requests of `group.protocol=consumer` (KIP-848).
 
 use super::codec::distinct;
-use super::connection::Header;
+use super::connection::{End, Header};
 use super::consumers::partition;
 use super::errors::code_of_group;
 use super::messages::*;
@@ -71,12 +71,12 @@ impl Handlers {
 
     pub(super) async fn consumer_group_describe(
         &self,
-        _: &Header,
+        header: &Header,
         request: ConsumerGroupDescribeRequest,
-    ) -> ConsumerGroupDescribeResponse {
+    ) -> Result<ConsumerGroupDescribeResponse, End> {
         let mut groups = Vec::new();
         for group_id in distinct(request.group_ids, String::clone) {
-            groups.push(match self.service.consumer_groups().describe_subscribers(&group_id).await {
+            let described = match self.service.consumer_groups().describe_subscribers(&group_id).await {
                 Ok(group) => DescribedConsumerGroup {
                     authorized_operations: self.authorized_operations(
                         request.include_authorized_operations,
@@ -95,9 +95,10 @@ impl Handlers {
                     let (error_code, error_message) = (code_of_group(&error), Some(error.to_string()));
                     DescribedConsumerGroup { group_id, error_code, error_message, ..Default::default() }
                 }
-            });
+            };
+            groups.push(self.counted(header, described)?);
         }
-        ConsumerGroupDescribeResponse { groups, throttle_time_ms: 0 }
+        Ok(ConsumerGroupDescribeResponse { groups, throttle_time_ms: 0 })
     }
 }
 

@@ -12,6 +12,7 @@ mod consumers;
 mod fetch_sessions;
 mod leader_epochs;
 mod login;
+mod memory;
 mod one_address;
 mod overload;
 mod produce;

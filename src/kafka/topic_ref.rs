@@ -76,6 +76,10 @@ impl<const ID_FROM: i16> Field for TopicRef<ID_FROM> {
             (TopicRef::Id(id), true) => id.write(into),
         }
     }
+
+    fn heap_bytes(&self) -> usize {
+        self.name().len()
+    }
 }
 
 impl<const ID_FROM: i16> Default for TopicRef<ID_FROM> {

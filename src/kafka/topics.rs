@@ -1,7 +1,7 @@
 //! Creates and deletes topics, and adds partitions.
 
 use super::configs::{change_of, topic_configs};
-use super::connection::Header;
+use super::connection::{End, Header};
 use super::errors::{self, code_of, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
@@ -39,18 +39,23 @@ pub(super) async fn each_topic<T, F: Future>(topics: Vec<T>, handle: impl Fn(T) 
 pub(super) const LOG_DIR: &str = "balsa";
 
 impl Handlers {
-    pub(super) async fn create_topics(&self, _: &Header, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    pub(super) async fn create_topics(
+        &self,
+        header: &Header,
+        request: CreateTopicsRequest,
+    ) -> Result<CreateTopicsResponse, End> {
         let topics = each_topic(request.topics, |topic| async move {
             let name = topic.name.clone();
             match self.create_topic(topic, request.validate_only).await {
-                Ok(created) => created,
+                Ok(created) => self.counted(header, created),
                 Err((error_code, text)) => {
                     let error_message = Some(text);
-                    CreatedTopic { name, error_code, error_message, ..CreatedTopic::default() }
+                    Ok(CreatedTopic { name, error_code, error_message, ..CreatedTopic::default() })
                 }
             }
         });
-        CreateTopicsResponse { topics: topics.await, throttle_time_ms: 0 }
+        let topics = topics.await.into_iter().collect::<Result<Vec<_>, End>>()?;
+        Ok(CreateTopicsResponse { topics, throttle_time_ms: 0 })
     }
 
     /// What holds for topics that a client does not describe, as this node knows it.

@@ -1,7 +1,7 @@
 //! Lists, describes and aborts transactions, for `kafka-transactions` and for Flink's recovery.
 
 use super::codec::distinct;
-use super::connection::Header;
+use super::connection::{End, Header};
 use super::errors::*;
 use super::messages::*;
 use super::transactions::with_codes;
@@ -77,20 +77,20 @@ impl Handlers {
 
     pub(super) async fn describe_transactions(
         &self,
-        _: &Header,
+        header: &Header,
         request: DescribeTransactionsRequest,
-    ) -> DescribeTransactionsResponse {
+    ) -> Result<DescribeTransactionsResponse, End> {
         let mut transaction_states = Vec::new();
         for transactional_id in distinct(request.transactional_ids, String::clone) {
             let found = self.service.transactions().describe(&transactional_id).await;
             let failed = |error_code| DescribedTransaction { error_code, transactional_id, ..Default::default() };
             transaction_states.push(match found.map_err(|error| code_of_transaction(&error)) {
-                Ok(Some(found)) => to_described(found),
+                Ok(Some(found)) => self.counted(header, to_described(found))?,
                 Ok(None) => failed(TRANSACTIONAL_ID_NOT_FOUND),
                 Err(code) => failed(code),
             });
         }
-        DescribeTransactionsResponse { transaction_states, throttle_time_ms: 0 }
+        Ok(DescribeTransactionsResponse { transaction_states, throttle_time_ms: 0 })
     }
 
     /// Unlike Kafka, it lists only the producers that have a transaction open in the partition.
@@ -98,13 +98,13 @@ impl Handlers {
         &self,
         header: &Header,
         request: DescribeProducersRequest,
-    ) -> DescribeProducersResponse {
+    ) -> Result<DescribeProducersResponse, End> {
         let whole = |topics| DescribeProducersRequest { topics };
         let here = |topic, index| self.producers_in(topic, index);
         let topics = self
             .answer_anywhere(header, request.topics, whole, |it: DescribeProducersResponse| it.topics, here, 1)
-            .await;
-        DescribeProducersResponse { topics, throttle_time_ms: 0 }
+            .await?;
+        Ok(DescribeProducersResponse { topics, throttle_time_ms: 0 })
     }
 
     async fn producers_in(&self, topic: String, partition_index: i32) -> PartitionProducers {

@@ -60,6 +60,10 @@ macro_rules! messages {
                 })*
                 into.no_tagged();
             }
+
+            fn heap_bytes(&self) -> usize {
+                0 $(+ $crate::codec::Field::heap_bytes(&self.$field))*
+            }
         }
     )* };
 }
@@ -87,6 +91,10 @@ impl<T: Nullable> Field for Option<T> {
     fn write(&self, into: &mut Writer) {
         self.as_ref().map_or(-1_i8, |_| 1).write(into);
         self.iter().for_each(|value| value.write(into));
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.as_ref().map_or(0, T::heap_bytes)
     }
 }
 

@@ -1,0 +1,75 @@
+//! Small requests that take much memory.
+
+use super::client::*;
+use super::consumers::coordinator;
+use balsa_common::limits::{OFFSET_METADATA_BYTES_MAX, TOPICS_MAX};
+
+/// The request is answered while there is memory, and otherwise closes its connection.
+async fn assert_needs_memory<R: Request + Clone>(node: &ServingNode, request: R) {
+    let budget = &node.service.budgets().key_responses;
+    let mut client = Client::of(node);
+    client.ask(request.clone()).await;
+    assert_eq!(used(budget).await, 0);
+    let _all = exhaust(budget);
+    client.ask(metadata(&["t"])).await;
+    client.send(request).await;
+    let end = client.end().await;
+    assert!(end.contains("key_response_memory"), "{end}");
+}
+
+fn describe_t(times: usize) -> DescribeConfigsRequest {
+    let resource = DescribeConfigsResource { resource_type: 2, resource_name: "t".into(), configuration_keys: None };
+    DescribeConfigsRequest { resources: vec![resource; times], include_synonyms: true, include_documentation: true }
+}
+
+#[tokio::test]
+async fn a_request_reserves_memory_for_its_elements() {
+    let (node, ..) = coordinator().await;
+    assert_needs_memory(&node, FetchRequest { max_wait_ms: 0, ..fetch(&[("t", 0, 0); 200]) }).await;
+}
+
+/// These requests have too few elements to need a reservation for them alone.
+#[tokio::test]
+async fn a_request_reserves_memory_for_its_answers() {
+    let (node, _, mut client) = coordinator().await;
+    let mut request = commit("g", &[("t", 0, 1)]);
+    request.topics[0].partitions[0].committed_metadata = Some("m".repeat(OFFSET_METADATA_BYTES_MAX));
+    client.ask(request).await;
+    let group = |topics| OffsetFetchGroup { group_id: "g".into(), topics, ..Default::default() };
+    let repeated = OffsetFetchTopic { name: "t".into(), partition_indexes: vec![0; 20] };
+    for groups in [vec![group(None); 20], vec![group(Some(vec![repeated]))]] {
+        assert_needs_memory(&node, OffsetFetchRequest { groups, ..Default::default() }).await;
+    }
+
+    assert_needs_memory(&node, describe_t(20)).await;
+
+    let topic = CreatableTopic { name: "new".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic; 50], validate_only: true, ..Default::default() };
+    assert_needs_memory(&node, request).await;
+
+    let topics = vec![TxnTopic { name: "t".into(), partitions: vec![0; 120] }];
+    assert_needs_memory(&node, DescribeProducersRequest { topics }).await;
+
+    let topics = Some(vec![DescribeShareOffsetsTopic { topic_name: "t".into(), partitions: vec![0; 120] }]);
+    let groups = vec![DescribeShareOffsetsGroup { group_id: "s".into(), topics }];
+    assert_needs_memory(&node, DescribeShareGroupOffsetsRequest { groups }).await;
+}
+
+#[tokio::test]
+async fn one_request_cannot_take_the_whole_budget() {
+    let (node, _, mut client) = coordinator().await;
+    let mut request = commit("g", &[("t", 0, 1)]);
+    request.topics[0].partitions[0].committed_metadata = Some("m".repeat(OFFSET_METADATA_BYTES_MAX));
+    client.ask(request).await;
+    let topics = Some(vec![OffsetFetchTopic { name: "t".into(), partition_indexes: vec![0; 40_000] }]);
+    client.send_in(7, OffsetFetchRequest { group_id: "g".into(), topics, ..Default::default() }).await;
+    let end = client.end().await;
+    assert!(end.starts_with("OffsetFetch version 7 needs more than"), "{end}");
+    assert_eq!(used(&node.service.budgets().key_responses).await, 0);
+}
+
+#[tokio::test]
+async fn one_request_can_describe_the_configuration_of_all_topics() {
+    let (_node, _, mut client) = coordinator().await;
+    assert_eq!(client.ask(describe_t(TOPICS_MAX)).await.results.len(), TOPICS_MAX);
+}
