@@ -5,6 +5,7 @@
 
 use balsa_batch::{BatchError, PackedError};
 use balsa_common::access::Kind;
+use balsa_common::limits::ERROR_TEXT_BYTES_MAX;
 use balsa_common::results::{Rejection, RuleRejection, TransactionRejection};
 use balsa_group::driver::CommandError;
 use balsa_server::service::consumers::GroupError;
@@ -127,11 +128,20 @@ pub(super) fn is_clients_fault(code: i16) -> bool {
 /// A code with its reason in words.
 pub(super) type Refusal = (i16, String);
 
+/// An error text may quote the request, and a response may repeat it for each element.
+pub(super) fn shortened(text: String) -> String {
+    const ELLIPSIS: &str = "...";
+    match text.len() > ERROR_TEXT_BYTES_MAX {
+        true => [&text[..text.floor_char_boundary(ERROR_TEXT_BYTES_MAX - ELLIPSIS.len())], ELLIPSIS].concat(),
+        false => text,
+    }
+}
+
 pub(super) fn to_refusal(error: ServiceError) -> Refusal {
     match &error.cause {
         // Programs look for Kafka's wording.
         Cause::TopicExists(name) => (TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")),
-        _ => (code_of(&error), error.to_string()),
+        _ => (code_of(&error), shortened(error.to_string())),
     }
 }
 
@@ -145,7 +155,7 @@ pub(super) fn to_refusal_of_topic(name: &str, error: ServiceError) -> Refusal {
 
 /// The code and the message of an answer.
 pub(super) fn to_fields(result: Result<(), Refusal>) -> (i16, Option<String>) {
-    result.map_or_else(|(code, text)| (code, Some(text)), |()| (NONE, None))
+    result.map_or_else(|(code, text)| (code, Some(shortened(text))), |()| (NONE, None))
 }
 
 pub fn code_of(error: &ServiceError) -> i16 {

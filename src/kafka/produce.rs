@@ -234,5 +234,10 @@ pub(super) fn refusal(response: &ProduceResponse) -> Option<&ProducedPartition> 
 }
 
 pub(super) fn failed(index: i32, error_code: i16, text: String) -> ProducedPartition {
-    ProducedPartition { index, error_code, error_message: Some(text), ..ProducedPartition::default() }
+    ProducedPartition {
+        index,
+        error_code,
+        error_message: Some(errors::shortened(text)),
+        ..ProducedPartition::default()
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::configs::{change_of, topic_configs};
 use super::connection::{End, Header};
-use super::errors::{self, code_of, to_fields, to_refusal, Refusal};
+use super::errors::{self, code_of, shortened, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use balsa_client::{NewTopic, Topic};
@@ -49,7 +49,7 @@ impl Handlers {
             match self.create_topic(topic, request.validate_only).await {
                 Ok(created) => self.counted(header, created),
                 Err((error_code, text)) => {
-                    let error_message = Some(text);
+                    let error_message = Some(shortened(text));
                     Ok(CreatedTopic { name, error_code, error_message, ..CreatedTopic::default() })
                 }
             }

@@ -2,7 +2,7 @@
 
 use super::client::*;
 use super::consumers::coordinator;
-use balsa_common::limits::{OFFSET_METADATA_BYTES_MAX, TOPICS_MAX};
+use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, TOPICS_MAX};
 
 /// The request is answered while there is memory, and otherwise closes its connection.
 async fn assert_needs_memory<R: Request + Clone>(node: &ServingNode, request: R) {
@@ -72,4 +72,17 @@ async fn one_request_cannot_take_the_whole_budget() {
 async fn one_request_can_describe_the_configuration_of_all_topics() {
     let (_node, _, mut client) = coordinator().await;
     assert_eq!(client.ask(describe_t(TOPICS_MAX)).await.results.len(), TOPICS_MAX);
+}
+
+#[tokio::test]
+async fn a_denial_does_not_repeat_a_long_name_for_each_partition() {
+    let node = ServingNode::among(1).await;
+    let mut ann = Client::who_may(&node, &[]);
+    let name = "é".repeat(10_000);
+    let topics = vec![TxnTopic { name: name.clone(), partitions: vec![0] }];
+    let described = ann.ask(DescribeProducersRequest { topics }).await.topics.remove(0).partitions.remove(0);
+    let refused = ann.produce(&name, 0, small(1)).await;
+    for text in [described.error_message.unwrap(), refused.error_message.unwrap()] {
+        assert!(text.starts_with("user ann may not") && text.len() <= ERROR_TEXT_BYTES_MAX, "{text}");
+    }
 }
