@@ -481,7 +481,7 @@ impl Handlers {
         if header.api.key == apis::PRODUCE {
             let request: ProduceRequest = header.body(request)?;
             let wants_answer = request.acks != NO_ACKS;
-            let outcome = self.produce(&header, request, deadline).await;
+            let outcome = self.produce(&header, request, deadline).await?;
             return Ok(Box::pin(async move {
                 let answer = outcome.await;
                 drop(room);

@@ -6,7 +6,7 @@
 //!
 //! A refused request of any size also comes through here, because skipping its batches takes no memory.
 
-use super::codec::Malformed;
+use super::codec::{ListLimits, Malformed};
 use super::connection::{read_whole, to_io, Answer, Caller, Header, BODY_TIMEOUT};
 use super::errors::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};
 use super::inbox::Inbox;
@@ -33,14 +33,13 @@ use tokio::time::timeout;
 pub(super) const HEAD_BYTES: usize = 128 << 10;
 /// Bytes of one request whose outcome is waited for at a time.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
-/// Partitions in one request.
-const PARTITIONS_MAX: usize = 100_000;
 
 /// The fields of a request as they arrive.
 struct Arriving<'a, S> {
     incoming: BufReader<Take<Watched<'a, &'a mut Inbox<S>>>>,
     patience: &'a mut Patience,
     is_flexible: bool,
+    limits: ListLimits,
 }
 
 impl<S: AsyncRead + Unpin> Arriving<'_, S> {
@@ -64,6 +63,12 @@ impl<S: AsyncRead + Unpin> Arriving<'_, S> {
             (false, false) => i64::from(self.incoming.read_i32().await?),
         };
         Ok(len.max(0) as usize)
+    }
+
+    /// The length of a list, inside structures whose strings have `string_bytes`.
+    async fn list_len(&mut self, string_bytes: usize) -> io::Result<usize> {
+        let len = self.len(false).await?;
+        self.limits.count(len, string_bytes).map(|()| len).map_err(to_io)
     }
 
     async fn text(&mut self) -> io::Result<String> {
@@ -141,18 +146,19 @@ impl Handlers {
         inbox.put_back(head);
         let is_flexible = header.api.is_flexible(header.version);
         let inbox = self.service.account().watch(inbox, Awaited::Request);
-        let mut arriving = Arriving { incoming: BufReader::new(inbox.take(unread as u64)), patience, is_flexible };
+        let incoming = BufReader::new(inbox.take(unread as u64));
+        let mut arriving = Arriving { incoming, patience, is_flexible, limits: ListLimits::of_request() };
 
         let transactional_id = match header.version {
             ..=2 => None,
             _ => Some(arriving.text().await?).filter(|id| !id.is_empty()),
         };
         let (acks, timeout_ms) = (arriving.incoming.read_i16().await?, arriving.incoming.read_i32().await?);
-        let (mut under_way, mut left) = (InFlight::default(), PARTITIONS_MAX);
-        for _ in 0..arriving.len(false).await? {
+        let id_bytes = transactional_id.as_ref().map_or(0, String::len);
+        let mut under_way = InFlight::default();
+        for _ in 0..arriving.list_len(id_bytes).await? {
             let name = timeout(BODY_TIMEOUT, arriving.topic(header.version)).await??;
-            for _ in 0..arriving.len(false).await? {
-                left = left.checked_sub(1).ok_or_else(|| to_io(Malformed("it has too many elements")))?;
+            for _ in 0..arriving.list_len(id_bytes + name.name().len()).await? {
                 let request = |partition| {
                     let topics = vec![ProduceTopic { name: name.clone(), partitions: vec![partition] }];
                     ProduceRequest { transactional_id: transactional_id.clone(), acks, timeout_ms, topics }
@@ -204,7 +210,9 @@ impl Handlers {
             Err((code, text)) => {
                 timeout(BODY_TIMEOUT, arriving.pass_over(len)).await??;
                 self.refuse(header, code, &format_args!("topic {:?}: {text}", name.named(&self.service)));
-                let responses = vec![ProducedTopic { name: name.clone(), partitions: vec![failed(index, code, text)] }];
+                let refusal = failed(index, code, text);
+                self.count_refusal(header, name, &refusal).map_err(to_io)?;
+                let responses = vec![ProducedTopic { name: name.clone(), partitions: vec![refusal] }];
                 under_way.add(0, std::future::ready(ProduceResponse { responses, throttle_time_ms: 0 }).boxed());
                 return Ok(Some(()));
             }
@@ -216,6 +224,7 @@ impl Handlers {
         );
         let submitted = self.produce(header, request, arriving.patience.deadline_to_submit(inbox));
         let Some(outcome) = arriving.patience.unless_gone(inbox, submitted).await else { return Ok(None) };
+        let outcome = outcome.map_err(to_io)?;
         let outcome = async move {
             let outcome = outcome.await;
             drop(room);

@@ -1,13 +1,15 @@
 //! Handles Produce and InitProducerId. Regardless of `acks`, a successful response means that a majority has the
 //! records on disk.
 
-use super::connection::Header;
+use super::codec::memory_of;
+use super::connection::{End, Header};
 use super::errors::{self, code_of, code_of_produced};
 use super::messages::*;
 use super::patience::{self, TOO_LATE};
 use super::{client_id, one_address, Handlers};
 use balsa_batch::{is_transactional, peek, BatchError, BatchProducer, PackedError};
 use balsa_common::access::Operation;
+use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_common::results::TransactionRejection;
 use balsa_server::service::{Acknowledgement, Cause, Service, ServiceError};
 use bytes::Bytes;
@@ -35,7 +37,9 @@ struct TransactionalWriter {
 impl TransactionalWriter {
     fn of(header: &Header, id: &str, batch: &[u8]) -> Option<TransactionalWriter> {
         let producer = peek(batch).filter(|_| is_transactional(batch))?.producer()?;
-        Some(TransactionalWriter { id: id.to_owned(), producer, version: header.version })
+        // No producer has a longer id, and each batch would keep a copy.
+        let is_possible = id.len() <= CONSUMER_NAME_BYTES_MAX;
+        is_possible.then(|| TransactionalWriter { id: id.to_owned(), producer, version: header.version })
     }
 
     /// The partition knows only that this transaction is not open. Kafka's code also says why.
@@ -57,7 +61,8 @@ impl Handlers {
         header: &Header,
         mut request: ProduceRequest,
         deadline: Option<Instant>,
-    ) -> impl Future<Output = ProduceResponse> + Send + use<> {
+    ) -> Result<impl Future<Output = ProduceResponse> + Send + use<>, End> {
+        request.topics.retain(|topic| !topic.partitions.is_empty());
         let mut refused = match request.acks {
             -1..=1 => None,
             _ => Some((
@@ -72,6 +77,7 @@ impl Handlers {
             for topic in self.forward_produce(header, &mut request).await {
                 for partition in &topic.partitions {
                     first_batches().record(&topic.name, partition.index, partition.error_code);
+                    self.count_refusal(header, &topic.name, partition)?;
                 }
                 elsewhere.push(topic);
             }
@@ -99,6 +105,9 @@ impl Handlers {
                         })
                     }
                 };
+                if let Err(refusal) = &submitted {
+                    self.count_refusal(header, &name, refusal)?;
+                }
                 of_topic.push(submitted.unwrap_or_else(|refusal| {
                     first_batches().record(&name, index, refusal.error_code);
                     let text = refusal.error_message.as_deref().unwrap_or_default();
@@ -112,13 +121,26 @@ impl Handlers {
             }
             outcomes.push((name, of_topic));
         }
-        async move {
+        Ok(async move {
             let mut responses = Vec::with_capacity(outcomes.len());
             for (name, partitions) in outcomes {
                 responses.push(ProducedTopic { name, partitions: join_all(partitions).await });
             }
             elsewhere.into_iter().for_each(|topic| one_address::add(&mut responses, topic));
             ProduceResponse { responses, throttle_time_ms: 0 }
+        })
+    }
+
+    /// A refused batch may have had no bytes, and its outcome stays in memory until the client reads it.
+    pub(super) fn count_refusal(
+        &self,
+        header: &Header,
+        topic: &RecordsTopic,
+        outcome: &ProducedPartition,
+    ) -> Result<(), End> {
+        match outcome.error_code {
+            errors::NONE => Ok(()),
+            _ => self.count_memory(header, memory_of(topic) + memory_of(outcome)),
         }
     }
 

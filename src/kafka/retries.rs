@@ -12,7 +12,7 @@ use super::errors::*;
 use super::messages::{ProduceResponse, ProduceTopic, ProducedTopic, RecordsTopic};
 use super::produce::failed;
 use balsa_batch::{peek, BatchProducer};
-use balsa_common::limits::PARTITIONS_MAX;
+use balsa_common::limits::{PARTITIONS_MAX, TOPIC_NAME_BYTES_MAX};
 use std::collections::BTreeMap;
 
 /// Clients have five batches of a partition under way at most. A gap behind these is the client's own, and is told.
@@ -41,11 +41,16 @@ impl Retries {
             (OUT_OF_ORDER_SEQUENCE_NUMBER, Some(followers)) => (followers - 1, NOT_LEADER_OR_FOLLOWER),
             _ => (0, code),
         };
-        if followers > 0 && self.0.len() < PARTITIONS_MAX {
+        if followers > 0 && may_remember(&partition.0, self.0.len()) {
             self.0.insert(partition, followers);
         }
         code
     }
+}
+
+/// No budget counts what a connection remembers, so it is limited to the partitions that a cluster can have.
+fn may_remember(topic: &RecordsTopic, remembered: usize) -> bool {
+    remembered < PARTITIONS_MAX && topic.name().len() <= TOPIC_NAME_BYTES_MAX
 }
 
 fn is_retried(code: i16) -> bool {
@@ -77,7 +82,7 @@ impl FirstBatches {
     }
 
     fn overtakes(&mut self, topic: &RecordsTopic, index: i32, batch: BatchProducer) -> bool {
-        if batch.base_sequence == 0 && self.0.len() < PARTITIONS_MAX {
+        if batch.base_sequence == 0 && may_remember(topic, self.0.len()) {
             self.0.insert((topic.clone(), index), (batch, 0));
         }
         if batch.base_sequence == 0 || self.0.is_empty() {
@@ -123,5 +128,18 @@ mod tests {
         batches.record(&topic, 0, REQUEST_TIMED_OUT);
         let held = (1..10).filter(|sequence| batches.overtakes(&topic, 0, batch(7, *sequence))).count();
         assert_eq!(held, usize::from(FOLLOWERS_MAX), "it may have been resent on another connection");
+    }
+
+    #[test]
+    fn a_name_that_no_topic_can_have_is_not_remembered() {
+        for (len, remembered) in [(TOPIC_NAME_BYTES_MAX, 1), (TOPIC_NAME_BYTES_MAX + 1, 0)] {
+            let topic = RecordsTopic::from("t".repeat(len));
+            let mut batches = FirstBatches::default();
+            batches.overtakes(&topic, 0, BatchProducer { id: ProducerId(7), epoch: 0, base_sequence: 0 });
+            assert_eq!(batches.0.len(), remembered);
+            let mut retries = Retries::default();
+            retries.code_for((topic, 0), NOT_ENOUGH_REPLICAS);
+            assert_eq!(retries.0.len(), remembered);
+        }
     }
 }

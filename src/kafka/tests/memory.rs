@@ -2,7 +2,8 @@
 
 use super::client::*;
 use super::consumers::coordinator;
-use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, TOPICS_MAX};
+use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, TOPICS_MAX};
+use bytes::Bytes;
 
 /// The request is answered while there is memory, and otherwise closes its connection.
 async fn assert_needs_memory<R: Request + Clone>(node: &ServingNode, request: R) {
@@ -85,4 +86,29 @@ async fn a_denial_does_not_repeat_a_long_name_for_each_partition() {
     for text in [described.error_message.unwrap(), refused.error_message.unwrap()] {
         assert!(text.starts_with("user ann may not") && text.len() <= ERROR_TEXT_BYTES_MAX, "{text}");
     }
+}
+
+#[tokio::test]
+async fn a_produce_reserves_memory_for_its_refusals_alone() {
+    let (node, _, mut client) = coordinator().await;
+    assert_needs_memory(&node, produce(vec![("t", 0, Bytes::new()); 1_000])).await;
+
+    let _all = exhaust(&node.service.budgets().key_responses);
+    let mut request = produce(vec![("t", 0, small(1)); 1_000]);
+    request.topics.push(ProduceTopic { name: "u".into(), partitions: Vec::new() });
+    let response = client.ask(request).await;
+    assert!(produced(&response).iter().all(|(_, _, code, _)| *code == NONE));
+    assert_eq!(response.responses.len(), 1, "a topic without partitions takes no memory");
+}
+
+#[tokio::test]
+async fn a_very_long_produce_has_the_limit_on_repeated_names() {
+    let node = ServingNode::among(1).await;
+    let name = "x".repeat(30_000);
+    let mut batches = vec![(&*name, 0, Bytes::new()); 3_000];
+    batches.push((&*name, 0, vec![0; KAFKA_REQUEST_BYTES_MAX].into()));
+    let mut client = Client::of(&node);
+    client.send(produce(batches)).await;
+    let end = client.end().await;
+    assert!(end.ends_with("it has too many elements for the length of its names"), "{end}");
 }
