@@ -90,7 +90,12 @@ impl Appends<'_> {
         let began = Instant::now();
         self.count_append(&batch);
         let is_first = batch::peek(&batch).is_some_and(|it| it.producer_id >= 0 && it.base_sequence == 0);
+        let is_packed = batch::is_packed(&batch);
         let handed_over = self.submit_produced(target, batch, fence).await;
+        // A refusal waits for nothing, and one request may have thousands of batches that take milliseconds to decompress.
+        if is_packed && handed_over.is_err() {
+            tokio::task::yield_now().await;
+        }
         let outcome = handed_over.map_err(|cause| self.service.error_at(target, cause));
         let outcome = outcome.inspect_err(|error| self.service.metrics().appends.failed(error.failure(), 1))?;
         let (service, target) = (self.service.clone(), target.clone());

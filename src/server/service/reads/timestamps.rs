@@ -1,13 +1,14 @@
 //! Timestamps for Kafka clients: each record's timestamp type, and lookups by timestamp.
 
-use super::consume::{unpacked, Position};
+use super::consume::Position;
 use super::Reads;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_batch as batch;
 use balsa_common::ids::{Offset, TimestampMs};
-use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
+use balsa_common::limits::{READ_RESPONSE_BYTES_MAX, SMALL_BYTES_MAX};
 use balsa_group::driver::TailPoint;
 use balsa_state::partition::TimestampTypes;
+use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -103,13 +104,29 @@ impl Reads<'_> {
                     return Ok(Some((run.start.max(read.base_offset), read.timestamp)));
                 }
                 if batch::peek(&read.batch).is_some_and(|summary| summary.max_timestamp >= time) {
-                    let mut records = unpacked(read).flat_map(|plain| batch::records(&plain.batch));
-                    if let Some(first) = records.find(|it| it.timestamp >= time && it.offset >= run.start) {
-                        return Ok(Some((first.offset, first.timestamp)));
+                    if let Some(first) = self.first_in_batch(read.batch.clone(), time, run.start).await? {
+                        return Ok(Some(first));
                     }
                 }
                 run.start = read.end();
             }
         }
     }
+
+    /// A long decompression runs on a request thread.
+    async fn first_in_batch(self, stored: Bytes, time: TimestampMs, from: Offset) -> Result<Option<Dated>, Cause> {
+        if let Ok(plain) = batch::unpack_within(&stored, SMALL_BYTES_MAX) {
+            return Ok(first_among(&plain, time, from));
+        }
+        let search = move || {
+            let plain = batch::unpack(&stored).expect("it was unpacked before it was stored");
+            first_among(&plain, time, from)
+        };
+        self.service.compute_large(search).await
+    }
+}
+
+fn first_among(plain: &[Bytes], time: TimestampMs, from: Offset) -> Option<Dated> {
+    let first = plain.iter().flat_map(batch::records).find(|it| it.timestamp >= time && it.offset >= from)?;
+    Some((first.offset, first.timestamp))
 }

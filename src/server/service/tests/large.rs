@@ -1,9 +1,10 @@
 //! Large batches: which topics accept them, and which readers get them.
 
 use super::*;
-use crate::stub::serving::{gzipped, large};
+use crate::stub::serving::{exhaust, gzipped, large};
 use balsa_batch as batch;
 use balsa_client::{AppendConditions, ReadFrom};
+use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::limits::{LARGE_APPENDS_INFLIGHT_BYTES, READ_RESPONSE_BYTES_MAX};
 use balsa_state::catalog::ConfigureTopic;
 
@@ -76,4 +77,28 @@ async fn a_large_append_waits_for_other_large_ones_and_a_small_one_does_not() {
     assert_eq!(append(small(1)).await.unwrap().receipt.offset.0, 0);
     drop(others);
     assert_eq!(waiting.await.unwrap().receipt.offset.0, 1);
+}
+
+#[tokio::test]
+async fn a_search_by_time_needs_a_request_thread_only_for_a_long_decompression() {
+    for (bytes, needs_thread) in [(1_000, false), (3_000_000, true)] {
+        let stub = ServingNode::among(1).await;
+        stub.append(stub.topic("t", 1, 1)[0], gzipped(&large(1, bytes)));
+        let target = target_of(&stub).await;
+        let search = || Box::pin(stub.service.reads().first_of_time(&target, TimestampMs(1)));
+        let threads = exhaust(&stub.service.budgets().workers);
+        assert_eq!(waits(&mut search()).await, needs_thread);
+        drop(threads);
+        assert_eq!(search().await.unwrap(), Some((Offset(0), TimestampMs(1))));
+    }
+}
+
+#[tokio::test]
+async fn other_tasks_run_after_a_batch_was_decompressed_in_vain() {
+    let stub = ServingNode::among(1).await;
+    let group = stub.topic("t", 1, 1)[0];
+    let target = target_of(&stub).await;
+    stub.driver().group(group).step_down(None);
+    assert_eq!(turns_given(stub.service.appends().produce(&target, small(1))), 0);
+    assert_eq!(turns_given(stub.service.appends().produce(&target, gzipped(&small(1)))), 1);
 }
