@@ -8,12 +8,13 @@ use super::messages::*;
 use super::node_configs::broker_name;
 use super::Handlers;
 use balsa_common::access::Operation;
-use balsa_common::limits::BATCH_BYTES_DEFAULT;
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, KEPT_SETTINGS_BYTES_MAX};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
     check_in_sync_min, inherited_retention_ms, list_items, listed_settings, why_ignored, ConfigureTopic, KeptSettings,
     KeptType, SettingType, TopicSettingType, TopicSettings, GROUP_SETTINGS, IN_SYNC_MIN,
 };
+use std::collections::BTreeSet;
 
 const OF_TOPIC: i8 = 2;
 const OF_BROKER: i8 = 4;
@@ -60,15 +61,37 @@ fn edited_list(present: &KeptSettings, name: &str, operation: i8, items: &str) -
     else {
         return Err((errors::INVALID_CONFIG, format!("cannot append to or subtract from {name}: it is not a list")));
     };
+    if items.len() > KEPT_SETTINGS_BYTES_MAX {
+        let text =
+            format!("the items for {name} are {} bytes; at most {KEPT_SETTINGS_BYTES_MAX} are allowed", items.len());
+        return Err((errors::INVALID_CONFIG, text));
+    }
     let mut list = Vec::from_iter(list_items(present.get(name).map_or(default, |value| value)));
-    for item in list_items(items) {
-        match operation {
-            OP_SUBTRACT => list.retain(|listed| *listed != item),
-            _ if list.contains(&item) => {}
-            _ => list.push(item),
-        }
+    if operation == OP_SUBTRACT {
+        let removed = BTreeSet::from_iter(list_items(items));
+        list.retain(|listed| !removed.contains(listed));
+    } else {
+        let mut listed = BTreeSet::from_iter(list.iter().copied());
+        list.extend(list_items(items).filter(|item| listed.insert(*item)));
     }
     Ok(list.join(","))
+}
+
+async fn to_change(present: &KeptSettings, operations: &[ConfigOperation]) -> Result<ConfigureTopic, Refusal> {
+    let mut change = ConfigureTopic::default();
+    for one in operations {
+        match one.config_operation {
+            OP_SET => change_of(&one.name, one.value.as_deref(), &mut change)?,
+            OP_DELETE => change_of(&one.name, None, &mut change)?,
+            operation => {
+                // However short the operation is, it copies the whole list.
+                tokio::task::yield_now().await;
+                let list = edited_list(present, &one.name, operation, one.value.as_deref().unwrap_or_default())?;
+                change_of(&one.name, Some(&list), &mut change)?;
+            }
+        }
+    }
+    Ok(change)
 }
 
 pub(super) fn type_code(kind: TopicSettingType) -> i8 {
@@ -207,17 +230,9 @@ impl Handlers {
                 responses.push(to_response(self.remove_throttles(&configs), resource_type, resource_name));
                 continue;
             }
-            let (mut change, present) =
-                (ConfigureTopic::default(), self.service.topics().kept_settings(&resource_name));
-            let read = configs.iter().try_for_each(|one| match one.config_operation {
-                OP_SET => change_of(&one.name, one.value.as_deref(), &mut change),
-                OP_DELETE => change_of(&one.name, None, &mut change),
-                operation => {
-                    let items = one.value.as_deref().unwrap_or_default();
-                    change_of(&one.name, Some(&edited_list(&present, &one.name, operation, items)?), &mut change)
-                }
-            });
-            let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
+            let present = self.service.topics().kept_settings(&resource_name);
+            let change = to_change(&present, &configs).await;
+            let altered = self.alter((resource_type, &resource_name), change, request.validate_only);
             responses.push(to_response(altered.await, resource_type, resource_name));
         }
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
@@ -317,4 +332,29 @@ pub(super) fn set(name: &str, value: String, config_type: i8, is_set: bool) -> D
     let config_source = if is_set { SET } else { DEFAULT };
     let (name, value) = (name.to_owned(), Some(value));
     DescribedConfig { name, value, config_source, config_type, ..DescribedConfig::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    const REPLICAS: &str = "leader.replication.throttled.replicas";
+
+    #[test]
+    fn a_list_keeps_its_order_and_takes_no_more_than_can_be_stored() {
+        let present = KeptSettings::from([(REPLICAS.into(), "b,a".into())]);
+        assert_eq!(edited_list(&present, REPLICAS, OP_APPEND, "d, a,c,d").unwrap(), "b,a,d,c");
+        assert_eq!(edited_list(&present, REPLICAS, OP_SUBTRACT, "c,b").unwrap(), "a");
+        let too_long = "a,".repeat(KEPT_SETTINGS_BYTES_MAX);
+        assert_eq!(edited_list(&present, REPLICAS, OP_APPEND, &too_long).unwrap_err().0, errors::INVALID_CONFIG);
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_between_the_edits_of_lists() {
+        for (config_operation, is_done) in [(OP_SET, true), (OP_APPEND, false)] {
+            let operations = [ConfigOperation { name: REPLICAS.into(), config_operation, value: Some("a".into()) }];
+            assert_eq!(to_change(&KeptSettings::new(), &operations).now_or_never().is_some(), is_done);
+        }
+    }
 }

@@ -12,7 +12,7 @@ use balsa_common::ids::Offset;
 use balsa_server::service::consumers::{
     topics_read, Claim, Committed, GroupDescription, GroupError, JoinRequest, Joined, PartitionOffset,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for the empty group id, with which old consumers commit if they have none.
 const NAMELESS: &str = ":nameless";
@@ -313,12 +313,12 @@ impl Handlers {
             group_state: if group.is_classic { group.state } else { state_name(group.state) }.into(),
             group_type: type_name(&group).into(),
         });
-        let passes = |filter: &[String], value: &str| {
-            filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
-        };
-        let wanted = |group: &ListedGroup| {
-            passes(&request.states_filter, &group.group_state) && passes(&request.types_filter, &group.group_type)
-        };
+        let lowercase = |filter: &[String]| BTreeSet::from_iter(filter.iter().map(|it| it.to_ascii_lowercase()));
+        let states = lowercase(&request.states_filter);
+        let types = lowercase(&request.types_filter);
+        let passes =
+            |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
+        let wanted = |group: &ListedGroup| passes(&states, &group.group_state) && passes(&types, &group.group_type);
         ListGroupsResponse { groups: groups.filter(wanted).collect(), ..ListGroupsResponse::default() }
     }
 

@@ -116,8 +116,10 @@ pub(super) trait Topic: Sized {
 
 /// A topic in an answer.
 pub(super) trait TopicAnswer: Sized {
-    /// Puts both together if they are of one topic.
-    fn join(&mut self, other: Self) -> Option<Self>;
+    type Name: Ord;
+    fn name(&self) -> Self::Name;
+    /// Appends the partitions of another answer for the same topic.
+    fn join(&mut self, other: Self);
 }
 
 macro_rules! topics {
@@ -147,12 +149,14 @@ macro_rules! topics {
         }
 
         impl TopicAnswer for $answer {
-            fn join(&mut self, other: $answer) -> Option<$answer> {
-                if self.$name != other.$name {
-                    return Some(other);
-                }
+            type Name = $named;
+
+            fn name(&self) -> $named {
+                self.$name.clone()
+            }
+
+            fn join(&mut self, other: $answer) {
                 self.partitions.extend(other.partitions);
-                None
             }
         }
     )* };
@@ -174,10 +178,22 @@ topics! {
         or NOT_LEADER_OR_FOLLOWER;
 }
 
-/// Adds a topic to those of an answer; some clients take each for the whole of its topic.
-pub(super) fn add<T: TopicAnswer>(topics: &mut Vec<T>, topic: T) {
-    let left = topics.iter_mut().try_fold(topic, |topic, known| known.join(topic).ok_or(()));
-    topics.extend(left.ok());
+/// Merges topics into those of an answer; some clients take each for the whole of its topic.
+pub(super) fn merge<T: TopicAnswer>(topics: &mut Vec<T>, more: Vec<T>) {
+    if more.is_empty() {
+        return;
+    }
+    let mut places = BTreeMap::new();
+    for (place, topic) in topics.iter().enumerate() {
+        places.entry(topic.name()).or_insert(place);
+    }
+    for topic in more {
+        let place = *places.entry(topic.name()).or_insert(topics.len());
+        match topics.get_mut(place) {
+            Some(known) => known.join(topic),
+            None => topics.push(topic),
+        }
+    }
 }
 
 impl Handlers {
@@ -312,7 +328,7 @@ impl Handlers {
         for topics in others {
             let batches = topics.iter().flat_map(|topic| &topic.partitions).flat_map(|fetched| &fetched.records.0);
             rooms.push(memory.charge_records(batches.map(Bytes::len).sum()));
-            topics.into_iter().for_each(|topic| add(&mut answer.responses, topic));
+            merge(&mut answer.responses, topics);
         }
         (answer, rooms)
     }
@@ -358,7 +374,7 @@ impl Handlers {
         };
         let (answers, others) = futures::join!(own, join_all(others));
         let mut answers = answers?;
-        others.into_iter().flatten().for_each(|topic| add(&mut answers, topic));
+        merge(&mut answers, others.into_iter().flatten().collect());
         Ok(answers)
     }
 }

@@ -11,7 +11,7 @@ use super::connection::{read_whole, to_io, Answer, Caller, Header, BODY_TIMEOUT}
 use super::errors::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};
 use super::inbox::Inbox;
 use super::messages::{ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, ProducedTopic, RecordsTopic};
-use super::one_address::add;
+use super::one_address::merge;
 use super::patience::Patience;
 use super::produce::{failed, NO_ACKS};
 use super::topic_ref::RECORDS_BY_ID;
@@ -109,7 +109,7 @@ impl<S: AsyncRead + Unpin> Arriving<'_, S> {
 struct InFlight {
     outcomes: VecDeque<(usize, BoxFuture<'static, ProduceResponse>)>,
     bytes: usize,
-    done: ProduceResponse,
+    done: Vec<ProducedTopic>,
 }
 
 impl InFlight {
@@ -123,7 +123,7 @@ impl InFlight {
         let Some((bytes, outcome)) = self.outcomes.front_mut() else { return false };
         let (bytes, response) = (*bytes, outcome.await);
         self.outcomes.pop_front();
-        response.responses.into_iter().for_each(|topic| add(&mut self.done.responses, topic));
+        self.done.extend(response.responses);
         self.bytes -= bytes;
         true
     }
@@ -174,7 +174,9 @@ impl Handlers {
         arriving.pass_over(len).await?;
         Ok(Some(Box::pin(async move {
             while under_way.wait().await {}
-            header.produced(under_way.done, acks != NO_ACKS)
+            let mut response = ProduceResponse::default();
+            merge(&mut response.responses, under_way.done);
+            header.produced(response, acks != NO_ACKS)
         })))
     }
 

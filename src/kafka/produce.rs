@@ -126,7 +126,7 @@ impl Handlers {
             for (name, partitions) in outcomes {
                 responses.push(ProducedTopic { name, partitions: join_all(partitions).await });
             }
-            elsewhere.into_iter().for_each(|topic| one_address::add(&mut responses, topic));
+            one_address::merge(&mut responses, elsewhere);
             ProduceResponse { responses, throttle_time_ms: 0 }
         })
     }

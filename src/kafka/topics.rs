@@ -11,6 +11,7 @@ use balsa_common::limits::{BATCH_BYTES_DEFAULT, REPLICAS_MAX, TOPIC_PARTITIONS_M
 use balsa_server::service::{Cause, ServiceError, StoredTopic};
 use balsa_state::catalog::{validate_topic_name, ConfigureTopic, TopicDefaults, TopicSettings, REPLICATION_DEFAULT};
 use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
 /// Left to the cluster.
@@ -205,13 +206,15 @@ impl Handlers {
         if let Err(refused) = self.service.access().permit_cluster(Operation::Describe) {
             return DescribeLogDirsResponse { error_code: code_of(&refused), ..DescribeLogDirsResponse::default() };
         }
-        let wanted = request.topics;
-        let asked = |name: &str| wanted.as_ref().map(|topics| topics.iter().find(|topic| topic.topic == name));
-        let stored =
-            self.service.monitoring().stored_here(|name| asked(name).is_none_or(|topic| topic.is_some())).await;
+        let wants_all = request.topics.is_none();
+        let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
+        for DescribeLogDirsTopic { topic, partitions } in request.topics.unwrap_or_default() {
+            wanted.entry(topic).or_default().extend(partitions);
+        }
+        let stored = self.service.monitoring().stored_here(|name| wants_all || wanted.contains_key(name)).await;
         let topics = stored.into_iter().map(|StoredTopic { name, partitions }| {
-            let asked = asked(&name).flatten();
-            let is_asked = |index: i32| asked.is_none_or(|topic| topic.partitions.contains(&index));
+            let asked = wanted.get(&name);
+            let is_asked = |index: i32| asked.is_none_or(|indexes| indexes.contains(&index));
             let partitions = partitions.into_iter().map(|(number, bytes)| LogDirPartition {
                 partition_index: number as i32,
                 partition_size: bytes as i64,
