@@ -29,7 +29,7 @@ use balsa_common::injected;
 use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use balsa_server::arrival::Arrival;
 use balsa_server::budget::{Account, Awaited, OpenCall, SMALL_CLAIM_BYTES};
-use balsa_server::service::{QuotaShare, ReadRoutes, Reservation, Service, ServiceError, Traffic};
+use balsa_server::service::{CatalogRead, QuotaShare, ReadRoutes, Reservation, Service, ServiceError, Traffic};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -68,6 +68,7 @@ pub struct Header {
     pub(super) caller: Arc<Caller>,
     pub(super) age: Age,
     pub(super) memory: Mutex<RequestMemory>,
+    pub(super) catalog_read: CatalogRead,
     _call: OpenCall,
 }
 
@@ -349,6 +350,7 @@ impl Header {
             caller: caller.clone(),
             age: caller.delays.arrived(key, version),
             memory: Mutex::default(),
+            catalog_read: CatalogRead::default(),
         }))
     }
 
@@ -472,6 +474,7 @@ impl Handlers {
                     caller: client.clone(),
                     age: Age::Unknown,
                     memory: Mutex::default(),
+                    catalog_read: CatalogRead::default(),
                     _call: client.account.begin_call("kafka", ""),
                 };
                 return Ok(Box::pin(std::future::ready(header.answer(&refused, Vec::new()))));

@@ -9,7 +9,9 @@ use super::{number, offset, Handlers};
 use balsa_common::access::Operation;
 use balsa_common::ids::{Offset, Term, TimestampMs};
 use balsa_common::results::Rejection;
-use balsa_server::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use balsa_server::service::{
+    CatalogRead, Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE,
+};
 use futures::future::join_all;
 use std::cmp::Reverse;
 use std::future::Future;
@@ -59,7 +61,7 @@ impl Handlers {
             for partition in asked {
                 let mut response = FetchedPartition { partition_index: partition.partition, ..Default::default() };
                 let epoch = to_term(partition.current_leader_epoch);
-                match self.target_of(Operation::Read, &topic, partition.partition).await {
+                match self.target_of(&header.catalog_read, Operation::Read, &topic, partition.partition).await {
                     Ok(target) => match self.check_epoch(&target, epoch) {
                         Ok(()) => {
                             let is_known = header.leader_terms().get(&target.group()).copied();
@@ -139,12 +141,14 @@ impl Handlers {
     /// The result of `read` on a partition, unless the request's `current_leader_epoch` is wrong by then.
     async fn in_epoch<T, F: Future<Output = Result<T, ServiceError>>>(
         &self,
+        header: &Header,
         topic: &str,
         partition: i32,
         epoch: i32,
         read: impl FnOnce(Target) -> F,
     ) -> Result<T, i16> {
-        let target = self.target(Operation::Describe, topic, partition).await.map_err(|error| code_of_read(&error))?;
+        let target = self.target(&header.catalog_read, Operation::Describe, topic, partition).await;
+        let target = target.map_err(|error| code_of_read(&error))?;
         let outcome = read(target.clone()).await.map_err(|error| code_of_read(&error));
         self.check_epoch(&target, to_term(epoch)).and(outcome)
     }
@@ -185,24 +189,26 @@ impl Handlers {
 
     pub(super) async fn target(
         &self,
+        read: &CatalogRead,
         operation: Operation,
         topic: &str,
         partition: i32,
     ) -> Result<Target, ServiceError> {
         let negative = || Cause::Invalid(format!("there is no partition {partition}"));
-        self.service.target_for(operation, topic, u32::try_from(partition).map_err(|_| negative())?).await
+        self.service.target_among(read, operation, topic, u32::try_from(partition).map_err(|_| negative())?).await
     }
 
     /// The same for a topic that may be named by its id.
     pub(super) async fn target_of(
         &self,
+        read: &CatalogRead,
         operation: Operation,
         topic: &RecordsTopic,
         partition: i32,
     ) -> Result<Target, ServiceError> {
-        let TopicRef::Id(id) = topic else { return self.target(operation, topic.name(), partition).await };
-        let name = topic.resolve(&self.service).await?;
-        let target = self.target(operation, &name, partition).await?;
+        let TopicRef::Id(id) = topic else { return self.target(read, operation, topic.name(), partition).await };
+        let name = topic.resolve(&self.service, read).await?;
+        let target = self.target(read, operation, &name, partition).await?;
         // It may have been deleted and created again meanwhile.
         (target.topic_id().0 == *id).then_some(target).ok_or_else(|| Cause::UnknownTopic(name).into())
     }
@@ -242,7 +248,7 @@ impl Handlers {
             | (LATEST_TIERED, 9..)
             | (EARLIEST_PENDING_UPLOAD, 11..) => {
                 let read = |target| self.offset_at(target, timestamp, reads_committed);
-                self.in_epoch(&topic, partition_index, current_leader_epoch, read).await
+                self.in_epoch(header, &topic, partition_index, current_leader_epoch, read).await
             }
             _ => Err(self.refuse(
                 header,
@@ -262,18 +268,18 @@ impl Handlers {
         request: EpochEndsRequest,
     ) -> Result<EpochEndsResponse, End> {
         let whole = |topics| EpochEndsRequest { topics, ..request };
-        let here = |topic, asked| self.epoch_end(topic, asked);
+        let here = |topic, asked| self.epoch_end(header, topic, asked);
         let topics =
             self.answer_anywhere(header, request.topics, whole, |it: EpochEndsResponse| it.topics, here, 1).await?;
         Ok(EpochEndsResponse { topics, throttle_time_ms: 0 })
     }
 
-    async fn epoch_end(&self, topic: String, asked: EpochPartition) -> EpochEnd {
+    async fn epoch_end(&self, header: &Header, topic: String, asked: EpochPartition) -> EpochEnd {
         let EpochPartition { partition, current_leader_epoch, leader_epoch } = asked;
         // A request without an epoch gets the end offset. Otherwise a consumer that resumes there would rewind to the start.
         let term = to_term(leader_epoch).unwrap_or(Term(u64::MAX));
         let read = |target| async move { self.service.reads().term_end(&target, term).await };
-        match self.in_epoch(&topic, partition, current_leader_epoch, read).await {
+        match self.in_epoch(header, &topic, partition, current_leader_epoch, read).await {
             Ok((term, end)) => {
                 let leader_epoch = i32::try_from(term.0).unwrap_or(leader_epoch);
                 EpochEnd { error_code: NONE, partition, leader_epoch, end_offset: end.0 as i64 }
@@ -342,16 +348,16 @@ impl Handlers {
         request: DeleteRecordsRequest,
     ) -> Result<DeleteRecordsResponse, End> {
         let whole = |topics| DeleteRecordsRequest { topics, ..request };
-        let here = |topic, asked| self.trim(topic, asked);
+        let here = |topic, asked| self.trim(header, topic, asked);
         let topics =
             self.answer_anywhere(header, request.topics, whole, |it: DeleteRecordsResponse| it.topics, here, 1).await?;
         Ok(DeleteRecordsResponse { topics, throttle_time_ms: 0 })
     }
 
-    async fn trim(&self, topic: String, asked: DeleteRecordsPartition) -> DeletedRecords {
+    async fn trim(&self, header: &Header, topic: String, asked: DeleteRecordsPartition) -> DeletedRecords {
         let partition_index = asked.partition_index;
         let trimmed = async {
-            let target = self.target(Operation::Delete, &topic, partition_index).await?;
+            let target = self.target(&header.catalog_read, Operation::Delete, &topic, partition_index).await?;
             let cleanup = self.service.topics().cleanup_of(&topic);
             if cleanup.compacts && !cleanup.deletes {
                 return Ok(None);

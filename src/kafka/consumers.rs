@@ -144,7 +144,7 @@ impl Handlers {
     pub(super) async fn offset_commit(&self, header: &Header, request: OffsetCommitRequest) -> OffsetCommitResponse {
         let (mut offsets, mut unresolved) = (Vec::new(), Vec::new());
         for OffsetCommitTopic { name, partitions } in &request.topics {
-            let name = name.resolve_for_offsets(&self.service).await;
+            let name = name.resolve_for_offsets(&self.service, &header.catalog_read).await;
             unresolved.push(name.as_ref().err().copied());
             let Ok(name) = name else { continue };
             offsets.extend(partitions.iter().map(|partition| PartitionOffset {
@@ -244,7 +244,7 @@ impl Handlers {
         };
         let mut answers = Vec::new();
         for OffsetFetchTopic { name: asked, partition_indexes } in topics {
-            let name = asked.resolve_for_offsets(&self.service).await;
+            let name = asked.resolve_for_offsets(&self.service, &header.catalog_read).await;
             // Without an error, the consumer would assume that it has no committed offset, and reset its position.
             let error_code = match &name {
                 _ if error_code != NONE => error_code,

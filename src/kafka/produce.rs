@@ -153,7 +153,7 @@ impl Handlers {
         index: i32,
         batch: Bytes,
     ) -> Result<PendingPartition, ServiceError> {
-        let target = self.target_of(Operation::Write, topic, index).await?;
+        let target = self.target_of(&header.catalog_read, Operation::Write, topic, index).await?;
         let fence = header.fenced_id.as_deref().map_or(Ok(None), client_id::fence_of).map_err(Cause::Invalid)?;
         let writer = transactional_id.and_then(|id| TransactionalWriter::of(header, id, &batch));
         let (service, outcome) =

@@ -2,7 +2,7 @@
 
 use super::codec::{Field, Malformed, Reader, Writer};
 use super::errors::{self, UNKNOWN_TOPIC_ID};
-use balsa_server::service::{Cause, Service, ServiceError};
+use balsa_server::service::{CatalogRead, Cause, Service, ServiceError};
 use std::fmt;
 
 /// A topic in a message that has ids from version `ID_FROM` on.
@@ -32,10 +32,10 @@ impl<const ID_FROM: i16> TopicRef<ID_FROM> {
     }
 
     /// Its name. An id that this node does not know is looked up in the newest catalog.
-    pub(super) async fn resolve(&self, service: &Service) -> Result<String, ServiceError> {
+    pub(super) async fn resolve(&self, service: &Service, read: &CatalogRead) -> Result<String, ServiceError> {
         match self {
             TopicRef::Name(name) => Ok(name.clone()),
-            TopicRef::Id(id) => service.topics().topic_with_id(*id).await,
+            TopicRef::Id(id) => service.topics().topic_with_id(read, *id).await,
         }
     }
 
@@ -54,8 +54,8 @@ impl<const ID_FROM: i16> TopicRef<ID_FROM> {
     }
 
     /// Its name, or the code for a request about committed offsets.
-    pub(super) async fn resolve_for_offsets(&self, service: &Service) -> Result<String, i16> {
-        self.resolve(service).await.map_err(|error| self.code_of(&error, errors::NOT_COORDINATOR))
+    pub(super) async fn resolve_for_offsets(&self, service: &Service, read: &CatalogRead) -> Result<String, i16> {
+        self.resolve(service, read).await.map_err(|error| self.code_of(&error, errors::NOT_COORDINATOR))
     }
 }
 

@@ -100,16 +100,16 @@ impl Handlers {
         request: DescribeProducersRequest,
     ) -> Result<DescribeProducersResponse, End> {
         let whole = |topics| DescribeProducersRequest { topics };
-        let here = |topic, index| self.producers_in(topic, index);
+        let here = |topic, index| self.producers_in(header, topic, index);
         let topics = self
             .answer_anywhere(header, request.topics, whole, |it: DescribeProducersResponse| it.topics, here, 1)
             .await?;
         Ok(DescribeProducersResponse { topics, throttle_time_ms: 0 })
     }
 
-    async fn producers_in(&self, topic: String, partition_index: i32) -> PartitionProducers {
+    async fn producers_in(&self, header: &Header, topic: String, partition_index: i32) -> PartitionProducers {
         let open = async {
-            let target = self.target(Operation::Read, &topic, partition_index).await?;
+            let target = self.target(&header.catalog_read, Operation::Read, &topic, partition_index).await?;
             self.service.transactions().open_in_partition(&target).await
         };
         let open = open.await.map_err(|error| (code_of_read(&error), error.to_string()));

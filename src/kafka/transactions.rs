@@ -63,7 +63,7 @@ impl Handlers {
         let AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics } = request;
         let added = async {
             let sender = self.sender(header, &transactional_id, producer_id, producer_epoch)?;
-            let found = self.targets_in(&topics).await?;
+            let found = self.targets_in(header, &topics).await?;
             if found.iter().any(Result::is_err) {
                 return Ok(found.into_iter().map(|it| it.err().unwrap_or(OPERATION_NOT_ATTEMPTED)).collect());
             }
@@ -76,11 +76,12 @@ impl Handlers {
     }
 
     /// Each partition, or the code that says why the producer cannot write to it.
-    async fn targets_in(&self, topics: &[TxnTopic]) -> Result<Vec<Result<Target, i16>>, Failure> {
+    async fn targets_in(&self, header: &Header, topics: &[TxnTopic]) -> Result<Vec<Result<Target, i16>>, Failure> {
         let mut targets = Vec::new();
         for TxnTopic { name, partitions } in topics {
             for index in partitions {
-                match self.target(Operation::Write, name, *index).await.map_err(|error| code_of_read(&error)) {
+                let target = self.target(&header.catalog_read, Operation::Write, name, *index).await;
+                match target.map_err(|error| code_of_read(&error)) {
                     known @ (Ok(_) | Err(UNKNOWN_TOPIC_OR_PARTITION | TOPIC_AUTHORIZATION_FAILED)) => {
                         targets.push(known)
                     }

@@ -17,7 +17,7 @@ use super::{dialled, number, offset, Handlers};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_server::service::queues::{AckOutcome, Submitted};
-use balsa_server::service::{Cause, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use balsa_server::service::{CatalogRead, Cause, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_state::partition::{Ack, AckType};
 use fetch::Fetch;
 use futures::future::join_all;
@@ -152,7 +152,7 @@ impl Handlers {
     }
 
     async fn share_target(&self, (topic, partition): PartitionKey) -> Result<Target, ServiceError> {
-        self.target_of(Operation::Read, &TopicRef::Id(topic), partition).await
+        self.target_of(&CatalogRead::default(), Operation::Read, &TopicRef::Id(topic), partition).await
     }
 
     /// Partitions proceed concurrently, because one that another node leads waits for its commit here.

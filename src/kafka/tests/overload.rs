@@ -2,9 +2,12 @@
 
 use super::client::*;
 use balsa_common::limits::{CLIENT_STALL_MS_MAX, READS_HELD_BYTES_MAX};
+use balsa_group::driver::DriverRequest;
 use balsa_server::arrival::{Port, Proof};
 use balsa_server::budget::Reservation;
 use futures::future::join_all;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, Instant};
 
@@ -78,4 +81,24 @@ async fn the_topics_of_a_request_wait_for_their_leaders_together() {
         times.push(began.elapsed());
     }
     assert!(times[1] < 2 * times[0], "{times:?}");
+}
+
+#[tokio::test]
+async fn the_unknown_partitions_of_a_request_share_one_read_of_the_catalog() {
+    let node = ServingNode::among(1).await;
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counter = reads.clone();
+    node.driver().script = Some(Box::new(move |request| {
+        if matches!(&request, DriverRequest::Tail { group, .. } if *group == CATALOG) {
+            counter.fetch_add(1, Relaxed);
+        }
+        Some(request)
+    }));
+    let mut client = Client::of(&node);
+    for (has_majority, code) in [(true, UNKNOWN_TOPIC_OR_PARTITION), (false, NOT_LEADER_OR_FOLLOWER)] {
+        node.set_majority(CATALOG, has_majority);
+        let response = client.ask(fetch(&[("x", 0, 0), ("x", 1, 0), ("y", 0, 0)])).await;
+        assert_eq!(fetched(response), [Err(code), Err(code), Err(code)]);
+        assert_eq!(reads.swap(0, Relaxed), 1);
+    }
 }

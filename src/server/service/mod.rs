@@ -75,7 +75,7 @@ pub use queues::DEAD_LETTER_PREFIX;
 pub use quotas::{QuotaShare, Quotas};
 pub use reads::{Found, Position, ReadAnswer, ReadRequest, ReadRoutes, Reads, CONFIRMATIONS_AT_ONCE};
 pub use recovery::{Recovery, RecoveryPlan};
-pub use target::Target;
+pub use target::{CatalogRead, Target};
 pub use topics::{command_for, defaults_text, CleanupChange, CleanupPolicy, CompactionMarks, CompactionReport, Topics};
 pub use verify::{Verification, VerifyAnswer, VerifyDamage, VerifyRequest};
 

@@ -8,7 +8,7 @@ use balsa_common::ids::{GroupId, Offset, TopicId};
 use balsa_state::catalog::{validate_topic_name, CatalogPartition, MirrorStage, Topic, TopicKind};
 use balsa_state::partition::{Fence, Rules};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A partition that exists: what most requests are about.
 #[derive(Clone)]
@@ -71,6 +71,13 @@ impl Target {
     }
 }
 
+/// The linearizable read of the catalog that the lookups of one request share. Otherwise a request would wait for a majority, or
+/// for a timeout, once for each unknown partition. It must not be used for a later request.
+#[derive(Default)]
+pub struct CatalogRead {
+    has_succeeded: OnceLock<bool>,
+}
+
 /// Refuses an offset outside a partition's log.
 pub(super) fn hold_within(target: &Target, wanted: Offset, start: Offset, tail: Offset) -> Result<(), Cause> {
     match wanted {
@@ -96,7 +103,22 @@ impl Service {
     /// A caller without the right does not learn whether it exists.
     pub async fn target_for(&self, operation: Operation, topic: &str, partition: u32) -> Result<Target, ServiceError> {
         self.access().permit(operation, Kind::Topic, topic)?;
-        self.look_up(|| self.known_target(topic, partition)).await
+        self.look_up(&CatalogRead::default(), || self.known_target(topic, partition)).await
+    }
+
+    /// The same for one of a request's many partitions.
+    ///
+    /// # Errors
+    /// As [`Service::target_for`].
+    pub async fn target_among(
+        &self,
+        read: &CatalogRead,
+        operation: Operation,
+        topic: &str,
+        partition: u32,
+    ) -> Result<Target, ServiceError> {
+        self.access().permit(operation, Kind::Topic, topic)?;
+        self.look_up(read, || self.known_target(topic, partition)).await
     }
 
     /// The same for an operator, whose right is one on the cluster.
@@ -110,18 +132,34 @@ impl Service {
         partition: u32,
     ) -> Result<Target, ServiceError> {
         self.access().permit_cluster(operation)?;
-        self.look_up(|| self.known_target(topic, partition)).await
+        self.look_up(&CatalogRead::default(), || self.known_target(topic, partition)).await
     }
 
     /// What `known` finds in this node's catalog, or else in the newest one.
-    pub(super) async fn look_up<T>(&self, known: impl Fn() -> Result<T, Cause>) -> Result<T, ServiceError> {
+    pub(super) async fn look_up<T>(
+        &self,
+        read: &CatalogRead,
+        known: impl Fn() -> Result<T, Cause>,
+    ) -> Result<T, ServiceError> {
         match known() {
             Err(Cause::UnknownTopic(_) | Cause::UnknownPartition { .. }) => {
-                let fresh = Box::pin(self.newest_catalog()).await;
+                let fresh = Box::pin(self.read_catalog_once(read)).await;
                 // This node may have learnt of it meanwhile, even without a majority.
                 Ok(known().map_err(|unknown| fresh.err().unwrap_or(unknown))?)
             }
             found => Ok(found?),
+        }
+    }
+
+    async fn read_catalog_once(&self, read: &CatalogRead) -> Result<(), Cause> {
+        match read.has_succeeded.get().copied() {
+            Some(true) => Ok(()),
+            Some(false) => Err(self.no_leader("the cluster metadata".into(), GroupId::CATALOG)),
+            None => {
+                let fresh = self.newest_catalog().await;
+                let _ = read.has_succeeded.set(fresh.is_ok());
+                fresh.map(drop)
+            }
         }
     }
 

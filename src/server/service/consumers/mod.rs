@@ -27,7 +27,7 @@ pub use subscribers::ShareHeartbeat;
 
 pub(super) use shard::INLINE_WALK_BYTES_MAX;
 
-use super::{Cause, Service, ServiceError};
+use super::{CatalogRead, Cause, Service, ServiceError};
 use crate::coordinator::Coordinator;
 use crate::hop::Hop;
 use crate::router::Router;
@@ -353,8 +353,9 @@ impl ConsumerGroups<'_> {
             None => read.as_ref().is_none_or(|read| read.contains(&*topic.name)),
         };
         let (mut committed, mut new) = (Vec::new(), Vec::new());
+        let catalog_read = CatalogRead::default();
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
-            committed.push(match self.service.target_for(Operation::Read, &topic, partition).await {
+            committed.push(match self.service.target_among(&catalog_read, Operation::Read, &topic, partition).await {
                 Err(error) if error.is_denial() => Committed::Denied,
                 Err(_) => Committed::Unknown,
                 Ok(_) if text.len() > OFFSET_METADATA_BYTES_MAX => Committed::TextTooLong,

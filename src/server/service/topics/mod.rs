@@ -16,7 +16,7 @@ pub use compaction::CompactionMarks;
 pub use defaults::{command_for, defaults_text};
 
 use super::error::at_most;
-use super::{Cause, Service, ServiceError};
+use super::{CatalogRead, Cause, Service, ServiceError};
 use crate::router::Router;
 use balsa_client::{NewTopic, Partition, Topic};
 use balsa_common::access::{Kind, Operation};
@@ -183,7 +183,7 @@ impl Topics<'_> {
 
     async fn find_topic(self, name: &str) -> Result<Topic, ServiceError> {
         check_length(name)?;
-        self.service.look_up(|| self.known_topic(name)).await
+        self.service.look_up(&CatalogRead::default(), || self.known_topic(name)).await
     }
 
     /// Adds partitions to a topic, or changes its largest batch.
@@ -428,9 +428,9 @@ impl Topics<'_> {
     ///
     /// # Errors
     /// If there is none, or no majority of the catalog's group can tell.
-    pub async fn topic_with_id(self, id: [u8; 16]) -> Result<String, ServiceError> {
+    pub async fn topic_with_id(self, read: &CatalogRead, id: [u8; 16]) -> Result<String, ServiceError> {
         let unknown = || Cause::UnknownTopic(uuid::Uuid::from_bytes(id).to_string());
-        self.service.look_up(|| self.topic_with_id_known(id).ok_or_else(unknown)).await
+        self.service.look_up(read, || self.topic_with_id_known(id).ok_or_else(unknown)).await
     }
 
     /// The same as this node knows it.
