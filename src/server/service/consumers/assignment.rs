@@ -5,7 +5,7 @@
 //! ```
 
 use super::subscribers::TopicShare;
-use balsa_common::limits::TOPIC_NAME_BYTES_MAX;
+use balsa_common::limits::{PARTITIONS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_state::consumers::Generation;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
@@ -71,6 +71,10 @@ fn read(mut from: Bytes) -> Option<Vec<(String, u32)>> {
     for _ in 0..from.try_get_i32().ok()? {
         let topic = read_name(&mut from)?;
         for _ in 0..from.try_get_i32().ok()? {
+            // No cluster has more, and each takes a copy of its topic's name.
+            if partitions.len() == PARTITIONS_MAX {
+                return None;
+            }
             partitions.push((topic.clone(), u32::try_from(from.try_get_i32().ok()?).ok()?));
         }
     }
@@ -96,6 +100,18 @@ mod tests {
             let assignment = encode(&["t".repeat(len)], |into, name| {
                 put_name(into, name);
                 into.put_slice(&[0, 0, 0, 1, 0, 0, 0, 7]);
+            });
+            assert_eq!(assigned(&assignment).len(), partitions);
+        }
+    }
+
+    #[test]
+    fn more_partitions_than_a_cluster_can_have_are_no_assignment() {
+        for (count, partitions) in [(PARTITIONS_MAX, PARTITIONS_MAX), (PARTITIONS_MAX + 1, 0)] {
+            let assignment = encode(&["t"], |into, name| {
+                put_name(into, name);
+                into.put_u32(count as u32);
+                into.put_bytes(0, 4 * count);
             });
             assert_eq!(assigned(&assignment).len(), partitions);
         }

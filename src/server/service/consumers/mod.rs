@@ -15,6 +15,7 @@ mod added_partitions;
 mod assignment;
 mod events;
 mod group_settings;
+mod member_memory;
 mod offsets;
 mod rebalance;
 mod shard;
@@ -28,6 +29,7 @@ pub use subscribers::ShareHeartbeat;
 pub(super) use shard::INLINE_WALK_BYTES_MAX;
 
 use super::{CatalogRead, Cause, Service, ServiceError};
+use crate::budget::Budget;
 use crate::coordinator::Coordinator;
 use crate::hop::Hop;
 use crate::router::Router;
@@ -40,6 +42,7 @@ use balsa_common::results::Rejection;
 use balsa_state::catalog::{Catalog, Topic, TopicKind};
 use balsa_state::consumers::machine::BOUND_OF_BYTES;
 use balsa_state::consumers::{ConsumersCommand, Generation, OffsetCommit, NO_OFFSET};
+use member_memory::{reserved_copies, MEMBER_MEMORY};
 use shard::GroupShard;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,6 +54,8 @@ use subscribers::TopicPattern;
 const CONSUMERS: &str = "the consumer offsets log";
 /// How long a member may say that it will be silent, in milliseconds; as Kafka takes it.
 const SESSION_MS: std::ops::RangeInclusive<u32> = 6_000..=1_800_000;
+/// The protocols of one member. A join compares each with those of all other members. Clients offer a handful.
+const PROTOCOLS_MAX: usize = 32;
 
 /// Why a consumer is refused.
 #[derive(Debug, thiserror::Error)]
@@ -169,11 +174,12 @@ pub struct ConsumerGroups<'a> {
 
 pub(super) struct ConsumerGroupsState {
     consumer_groups: Coordinator<GroupShard>,
+    member_memory: Budget,
 }
 
 impl ConsumerGroupsState {
     pub fn new(router: Router) -> ConsumerGroupsState {
-        ConsumerGroupsState { consumer_groups: Coordinator::new(router) }
+        ConsumerGroupsState { consumer_groups: Coordinator::new(router), member_memory: Budget::new(MEMBER_MEMORY) }
     }
 }
 
@@ -200,7 +206,7 @@ impl ConsumerGroups<'_> {
     ///
     /// # Errors
     /// If it can't be in the group, or has to join once more with an id.
-    pub async fn join_group(self, name: &str, request: JoinRequest) -> Result<Joined, GroupError> {
+    pub async fn join_group(self, name: &str, mut request: JoinRequest) -> Result<Joined, GroupError> {
         self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         check_names([&request.client, &request.host, &request.instance, &request.member].map(|text| {
@@ -213,6 +219,7 @@ impl ConsumerGroups<'_> {
         if !SESSION_MS.contains(&request.session_ms) {
             return Err(GroupError::SessionTime);
         }
+        check_protocols(&request)?;
         let here = self.load_consumer_groups().await?;
         if here.state.is_share_group(name) {
             return Err(GroupError::OtherProtocol);
@@ -222,6 +229,7 @@ impl ConsumerGroups<'_> {
         let known_as = if request.instance.is_empty() { &request.client } else { &request.instance };
         let known_as: String = known_as.chars().take(CONSUMER_NAME_BYTES_MAX / 8).collect();
         let new_id = format!("{known_as}-{}", uuid::Uuid::from_bytes(self.service.new_uuid()));
+        request.protocols = reserved_copies(&self.state.member_memory, self.service.account(), request.protocols)?;
         self.await_group(&here, name, |group, now, reply| group.join(now, request, new_id.into(), reply)).await
     }
 
@@ -238,6 +246,7 @@ impl ConsumerGroups<'_> {
         self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
+        let assignments = reserved_copies(&self.state.member_memory, self.service.account(), assignments)?;
         self.await_group(&here, name, |group, now, reply| group.sync(now, claim, assignments, reply)).await
     }
 
@@ -578,6 +587,17 @@ fn is_since(topic: &Topic, below: GroupId) -> bool {
 /// If it is empty or too long.
 pub fn check_name(name: &str) -> Result<(), GroupError> {
     check_names([name])
+}
+
+fn check_protocols(request: &JoinRequest) -> Result<(), GroupError> {
+    if request.protocols.len() > PROTOCOLS_MAX {
+        return Err(GroupError::BadRequest("the member offers too many protocols or assignment strategies"));
+    }
+    let mut names = request.protocols.iter().map(|(name, _)| name).chain([&request.kind]);
+    match names.all(|name| name.len() <= CONSUMER_NAME_BYTES_MAX) {
+        true => Ok(()),
+        false => Err(GroupError::BadName),
+    }
 }
 
 fn check_names<const N: usize>(names: [&str; N]) -> Result<(), GroupError> {

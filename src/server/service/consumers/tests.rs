@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::arrival::{Arrival, Port, Proof};
+use crate::stub::serving::{exhaust, used};
 use crate::stub::{at_once, registration, replica, settle, StubNode, ME};
 use balsa_common::access::{AccessChange, Names, Permission, Right, Subject, ROOT};
 use balsa_common::clock::Clock;
@@ -479,4 +480,36 @@ async fn the_list_has_groups_that_only_keep_offsets_and_those_whose_first_genera
     let groups = story.service.consumer_groups().list_groups().await.unwrap();
     let listed = Vec::from_iter(groups.iter().map(|group| (&*group.name, group.state, group.generation.members.len())));
     assert_eq!(listed, [("g", "CompletingRebalance", 1), ("kept", "Empty", 0)]);
+}
+
+#[tokio::test]
+async fn a_member_offers_few_protocols_with_short_names() {
+    let story = Story::new().await;
+    let offering = |name: &str, count: usize| JoinRequest {
+        protocols: vec![(Arc::<str>::from(name), Bytes::new()); count],
+        ..request()
+    };
+    let long = "p".repeat(CONSUMER_NAME_BYTES_MAX + 1);
+    assert!(matches!(story.join(offering("range", PROTOCOLS_MAX + 1)).await, Err(GroupError::BadRequest(_))));
+    assert!(matches!(story.join(offering(&long, 1)).await, Err(GroupError::BadName)));
+    let of_long_kind = JoinRequest { kind: long.as_str().into(), ..request() };
+    assert!(matches!(story.join(of_long_kind).await, Err(GroupError::BadName)));
+    assert!(story.join(offering("range", PROTOCOLS_MAX)).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_members_metadata_is_reserved_until_it_leaves_and_does_not_keep_its_request_in_memory() {
+    let story = Story::new().await;
+    let budget = &story.service.consumer_groups().state.member_memory;
+    let all = exhaust(budget);
+    assert!(matches!(story.join(request()).await, Err(GroupError::TooLarge)));
+    drop(all);
+
+    let whole = Bytes::from(vec![0_u8; 100_000]);
+    let protocols = vec![("range".into(), whole.slice(..10_000))];
+    let member = story.join(JoinRequest { protocols, ..request() }).await.unwrap().member;
+    assert!(whole.is_unique());
+    assert!(used(budget).await >= 10_000);
+    story.service.consumer_groups().leave_group("g", &member, "").await.unwrap();
+    assert_eq!(used(budget).await, 0);
 }

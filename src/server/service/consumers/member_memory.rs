@@ -1,0 +1,37 @@
+//! Counts the metadata and assignments that the coordinator keeps for members of classic groups.
+//!
+//! They arrive as slices of a request, and outlive it by up to a session timeout. So each is copied, and the copy owns its
+//! reservation. The budget is separate from that of requests, which would otherwise wait for members to leave.
+
+use super::GroupError;
+use crate::budget::{resource, Account, Budget, Reservation, Resource};
+use bytes::Bytes;
+use std::sync::Arc;
+
+const MEMBER_BYTES_MAX: usize = 256 << 20;
+
+pub(super) const MEMBER_MEMORY: Resource =
+    Resource { name: "member_memory", limit: MEMBER_BYTES_MAX, reserve: MEMBER_BYTES_MAX / 8, ..resource::READ_AHEAD };
+
+/// Protocols by their names, or assignments by their members.
+type NamedBytes = Vec<(Arc<str>, Bytes)>;
+
+struct ReservedCopy {
+    bytes: Vec<u8>,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for ReservedCopy {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+pub(super) fn reserved_copies(budget: &Budget, account: &Account, named: NamedBytes) -> Result<NamedBytes, GroupError> {
+    let mut copies = Vec::with_capacity(named.len());
+    for (name, bytes) in named {
+        let _reservation = budget.try_take(account, name.len() + bytes.len()).ok_or(GroupError::TooLarge)?;
+        copies.push((name, Bytes::from_owner(ReservedCopy { bytes: bytes.to_vec(), _reservation })));
+    }
+    Ok(copies)
+}
