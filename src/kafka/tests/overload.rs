@@ -88,7 +88,7 @@ async fn the_unknown_partitions_of_a_request_share_one_read_of_the_catalog() {
     let node = ServingNode::among(1).await;
     let reads = Arc::new(AtomicUsize::new(0));
     let counter = reads.clone();
-    node.driver().script = Some(Box::new(move |request| {
+    node.driver().script = Some(Box::new(move |request: DriverRequest| {
         if matches!(&request, DriverRequest::Tail { group, .. } if *group == CATALOG) {
             counter.fetch_add(1, Relaxed);
         }

@@ -27,10 +27,12 @@ impl AsRef<[u8]> for ReservedCopy {
     }
 }
 
-pub(super) fn reserved_copies(budget: &Budget, account: &Account, named: NamedBytes) -> Result<NamedBytes, GroupError> {
+pub(super) fn reserved_copies(budget: &Budget, named: NamedBytes) -> Result<NamedBytes, GroupError> {
+    // The connection's account would keep its place among the open connections for as long as the member stays.
+    let account = Account::default();
     let mut copies = Vec::with_capacity(named.len());
     for (name, bytes) in named {
-        let _reservation = budget.try_take(account, name.len() + bytes.len()).ok_or(GroupError::TooLarge)?;
+        let _reservation = budget.try_take(&account, name.len() + bytes.len()).ok_or(GroupError::TooLarge)?;
         copies.push((name, Bytes::from_owner(ReservedCopy { bytes: bytes.to_vec(), _reservation })));
     }
     Ok(copies)

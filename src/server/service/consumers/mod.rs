@@ -229,7 +229,7 @@ impl ConsumerGroups<'_> {
         let known_as = if request.instance.is_empty() { &request.client } else { &request.instance };
         let known_as: String = known_as.chars().take(CONSUMER_NAME_BYTES_MAX / 8).collect();
         let new_id = format!("{known_as}-{}", uuid::Uuid::from_bytes(self.service.new_uuid()));
-        request.protocols = reserved_copies(&self.state.member_memory, self.service.account(), request.protocols)?;
+        request.protocols = reserved_copies(&self.state.member_memory, request.protocols)?;
         self.await_group(&here, name, |group, now, reply| group.join(now, request, new_id.into(), reply)).await
     }
 
@@ -246,7 +246,7 @@ impl ConsumerGroups<'_> {
         self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
-        let assignments = reserved_copies(&self.state.member_memory, self.service.account(), assignments)?;
+        let assignments = reserved_copies(&self.state.member_memory, assignments)?;
         self.await_group(&here, name, |group, now, reply| group.sync(now, claim, assignments, reply)).await
     }
 
