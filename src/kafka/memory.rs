@@ -3,7 +3,7 @@
 //! A request counts an estimate for each element of its lists. If an element's answer grows with the cluster's state, the handler
 //! also counts each answer as it adds it. A Produce counts only its refusals, because batches have their own budget.
 //!
-//! The count is reserved in the budget of responses until the response is encoded. The request has memory by then, and so must
+//! The count is reserved until the response is encoded. The request has memory by then, and so must
 //! not wait for more. If there is none, its connection closes: Kafka has no error for this, and its clients retry.
 
 use super::codec::{memory_of, Field};
@@ -46,7 +46,7 @@ impl Handlers {
         if memory.bytes > memory.reserved_bytes.max(SMALL_CLAIM_BYTES) {
             // The claims grow with the request, so that a large one cannot use up the reserve for small ones.
             let more = (memory.bytes - memory.reserved_bytes).max(memory.reserved_bytes / 4);
-            let taken = self.service.budgets().key_responses.take_now(self.service.account(), more);
+            let taken = self.service.budgets().kafka_requests.take_now(self.service.account(), more);
             memory.reservations.push(taken.map_err(ServiceError::from)?);
             memory.reserved_bytes += more;
         }

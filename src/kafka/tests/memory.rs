@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// The request is answered while there is memory, and otherwise closes its connection.
 async fn assert_needs_memory<R: Request + Clone>(node: &ServingNode, request: R) {
-    let budget = &node.service.budgets().key_responses;
+    let budget = &node.service.budgets().kafka_requests;
     let mut client = Client::of(node);
     client.ask(request.clone()).await;
     assert_eq!(used(budget).await, 0);
@@ -15,7 +15,7 @@ async fn assert_needs_memory<R: Request + Clone>(node: &ServingNode, request: R)
     client.ask(metadata(&["t"])).await;
     client.send(request).await;
     let end = client.end().await;
-    assert!(end.contains("key_response_memory"), "{end}");
+    assert!(end.contains("kafka_request_memory"), "{end}");
 }
 
 fn describe_t(times: usize) -> DescribeConfigsRequest {
@@ -66,7 +66,7 @@ async fn one_request_cannot_take_the_whole_budget() {
     client.send_in(7, OffsetFetchRequest { group_id: "g".into(), topics, ..Default::default() }).await;
     let end = client.end().await;
     assert!(end.starts_with("OffsetFetch version 7 needs more than"), "{end}");
-    assert_eq!(used(&node.service.budgets().key_responses).await, 0);
+    assert_eq!(used(&node.service.budgets().kafka_requests).await, 0);
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn a_produce_reserves_memory_for_its_refusals_alone() {
     let (node, _, mut client) = coordinator().await;
     assert_needs_memory(&node, produce(vec![("t", 0, Bytes::new()); 1_000])).await;
 
-    let _all = exhaust(&node.service.budgets().key_responses);
+    let _all = exhaust(&node.service.budgets().kafka_requests);
     let mut request = produce(vec![("t", 0, small(1)); 1_000]);
     request.topics.push(ProduceTopic { name: "u".into(), partitions: Vec::new() });
     let response = client.ask(request).await;

@@ -88,6 +88,9 @@ pub const KEY_RESPONSES: Resource =
     bytes("key_response_memory", KEYS_HELD_BYTES_MAX, RESPONSE).with_reserve().waiting(LONG_TIMEOUT);
 /// The watches on keys. A watch that does not fit is refused, since the others may last for days.
 pub const WATCHES: Resource = bytes("watch_memory", 256 << 20, None).with_reserve();
+/// What Kafka's requests become while they are handled, and the metadata of classic group members. Neither can wait.
+pub const KAFKA_REQUESTS: Resource = bytes("kafka_request_memory", 512 << 20, None).with_reserve();
+pub const GROUP_MEMBERS: Resource = bytes("group_member_memory", 256 << 20, None).with_reserve();
 /// Nobody waits for these two, and clients work without them.
 pub const READ_AHEAD: Resource = bytes("read_ahead_memory", 64 << 20, None);
 pub const FETCH_SESSIONS: Resource = bytes("fetch_session_memory", FETCH_SESSIONS_BYTES_MAX, None);

@@ -39,6 +39,8 @@ budgets! {
     key_scans: KEY_SCANS,
     key_responses: KEY_RESPONSES,
     watches: WATCHES,
+    kafka_requests: KAFKA_REQUESTS,
+    group_members: GROUP_MEMBERS,
     read_ahead: READ_AHEAD,
     fetch_sessions: FETCH_SESSIONS,
     workers: WORKERS,

@@ -4,14 +4,9 @@
 //! reservation. The budget is separate from that of requests, which would otherwise wait for members to leave.
 
 use super::GroupError;
-use crate::budget::{resource, Account, Budget, Reservation, Resource};
+use crate::budget::{Account, Budget, Reservation};
 use bytes::Bytes;
 use std::sync::Arc;
-
-const MEMBER_BYTES_MAX: usize = 256 << 20;
-
-pub(super) const MEMBER_MEMORY: Resource =
-    Resource { name: "member_memory", limit: MEMBER_BYTES_MAX, reserve: MEMBER_BYTES_MAX / 8, ..resource::READ_AHEAD };
 
 /// Protocols by their names, or assignments by their members.
 type NamedBytes = Vec<(Arc<str>, Bytes)>;

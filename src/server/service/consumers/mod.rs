@@ -29,7 +29,6 @@ pub use subscribers::ShareHeartbeat;
 pub(super) use shard::INLINE_WALK_BYTES_MAX;
 
 use super::{CatalogRead, Cause, Service, ServiceError};
-use crate::budget::Budget;
 use crate::coordinator::Coordinator;
 use crate::hop::Hop;
 use crate::router::Router;
@@ -42,7 +41,7 @@ use balsa_common::results::Rejection;
 use balsa_state::catalog::{Catalog, Topic, TopicKind};
 use balsa_state::consumers::machine::BOUND_OF_BYTES;
 use balsa_state::consumers::{ConsumersCommand, Generation, OffsetCommit, NO_OFFSET};
-use member_memory::{reserved_copies, MEMBER_MEMORY};
+use member_memory::reserved_copies;
 use shard::GroupShard;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -174,12 +173,11 @@ pub struct ConsumerGroups<'a> {
 
 pub(super) struct ConsumerGroupsState {
     consumer_groups: Coordinator<GroupShard>,
-    member_memory: Budget,
 }
 
 impl ConsumerGroupsState {
     pub fn new(router: Router) -> ConsumerGroupsState {
-        ConsumerGroupsState { consumer_groups: Coordinator::new(router), member_memory: Budget::new(MEMBER_MEMORY) }
+        ConsumerGroupsState { consumer_groups: Coordinator::new(router) }
     }
 }
 
@@ -229,7 +227,7 @@ impl ConsumerGroups<'_> {
         let known_as = if request.instance.is_empty() { &request.client } else { &request.instance };
         let known_as: String = known_as.chars().take(CONSUMER_NAME_BYTES_MAX / 8).collect();
         let new_id = format!("{known_as}-{}", uuid::Uuid::from_bytes(self.service.new_uuid()));
-        request.protocols = reserved_copies(&self.state.member_memory, request.protocols)?;
+        request.protocols = reserved_copies(&self.service.budgets().group_members, request.protocols)?;
         self.await_group(&here, name, |group, now, reply| group.join(now, request, new_id.into(), reply)).await
     }
 
@@ -246,7 +244,7 @@ impl ConsumerGroups<'_> {
         self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
-        let assignments = reserved_copies(&self.state.member_memory, assignments)?;
+        let assignments = reserved_copies(&self.service.budgets().group_members, assignments)?;
         self.await_group(&here, name, |group, now, reply| group.sync(now, claim, assignments, reply)).await
     }
 

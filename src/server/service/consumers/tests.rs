@@ -500,7 +500,7 @@ async fn a_member_offers_few_protocols_with_short_names() {
 #[tokio::test]
 async fn a_members_metadata_is_reserved_until_it_leaves_and_does_not_keep_its_request_in_memory() {
     let story = Story::new().await;
-    let budget = &story.service.consumer_groups().state.member_memory;
+    let budget = &story.service.budgets().group_members;
     let all = exhaust(budget);
     assert!(matches!(story.join(request()).await, Err(GroupError::TooLarge)));
     drop(all);
