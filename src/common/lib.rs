@@ -37,6 +37,8 @@ pub mod tls;
 #[cfg(madsim)]
 #[path = "tls/simulated.rs"]
 pub mod tls;
+#[cfg(not(madsim))]
+pub mod units;
 pub mod usage;
 pub mod watch;
 

@@ -81,9 +81,11 @@ async fn topic_settings(service: &Service, topic: &str) -> Result<Value, Status>
     let known = service.topics().topic_for(Operation::DescribeConfigs, topic).await?;
     let (settings, kept) =
         (service.topics().settings_of(topic).unwrap_or_default(), service.topics().kept_settings(topic));
+    let is_suspended = !service.topics().cleanup_of(topic).deletes;
     let rows = TOPIC_SETTINGS.into_iter().map(|(name, kind)| {
         let (value, is_set) = kind.value(name, settings, known.batch_bytes_max, &kept);
-        json!({"name": name, "value": value, "is_set": is_set, "why_ignored": why_ignored(name)})
+        let suspension = (is_suspended && name.starts_with("retention.")).then_some("cleanup.policy lacks delete");
+        json!({"name": name, "value": value, "is_set": is_set, "why_ignored": why_ignored(name).or(suspension)})
     });
     Ok(rows.collect())
 }

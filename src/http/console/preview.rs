@@ -55,7 +55,12 @@ pub(super) async fn check_starts(service: &Service, topic: &str, head: &Parts, b
 /// The effect of one setting depends on the others.
 async fn setting(service: &Service, topic: &str, query: &mut Query) -> Result<Value, Status> {
     let setting = (query.text("setting").unwrap_or_default(), query.text("value"));
-    let [before, after] = service.topics().preview_setting(topic, setting).await?;
+    let [before, after] = service.topics().preview_setting(topic, setting).await?.map(|(values, policy)| {
+        json!({
+            "values": values, "compacted": policy.compacts,
+            "retention_ms": policy.retention.age_ms, "retention_bytes": policy.retention.bytes,
+        })
+    });
     let id = service.target_for(Operation::DescribeConfigs, topic, 0).await?.topic_id();
     Ok(json!({"topic_id": id.to_string(), "before": before, "after": after}))
 }

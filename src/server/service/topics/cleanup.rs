@@ -10,7 +10,7 @@ use balsa_client::{CompactionSettings, NewTopic, Retention, Topic};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset};
 use balsa_state::catalog::{
-    self, Catalog, Cleanup, ConfigureTopic, SettingsChange, TopicSettings, REPLICATION_DEFAULT,
+    self, Catalog, Cleanup, ConfigureTopic, KeptSettings, SettingsChange, TopicSettings, REPLICATION_DEFAULT,
 };
 use balsa_state::partition::Compaction;
 use balsa_state::MachineView;
@@ -49,14 +49,17 @@ pub struct CleanupPolicy {
 
 impl CleanupPolicy {
     pub(in crate::service) fn of(catalog: &Catalog, topic: &catalog::Topic) -> CleanupPolicy {
-        let cleanup = catalog.cleanup(topic.id);
-        let stored = Retention::new(topic.settings.retention_ms, topic.settings.retention_bytes);
+        let none = KeptSettings::new();
+        CleanupPolicy::of_settings(topic.settings, catalog.kept_settings(topic.id).map_or(&none, |kept| &**kept))
+    }
+
+    pub(super) fn of_settings(settings: TopicSettings, kept: &KeptSettings) -> CleanupPolicy {
+        let cleanup = Cleanup::of(kept);
+        let stored = Retention::new(settings.retention_ms, settings.retention_bytes);
         let retention = if cleanup.deletes { stored } else { Retention::default() };
-        let is_age_inherited = catalog.kept_settings(topic.id).is_some_and(|kept| {
-            retention.age_ms.is_some()
-                && retention.age_ms == catalog::inherited_retention_ms(kept)
-                && !kept.contains_key("retention.ms")
-        });
+        let is_age_inherited = retention.age_ms.is_some()
+            && retention.age_ms == catalog::inherited_retention_ms(kept)
+            && !kept.contains_key("retention.ms");
         CleanupPolicy {
             compacts: cleanup.compacts,
             retention,

@@ -1,10 +1,12 @@
 //! Topic settings under Kafka's names, as Balsa's own API reads and changes them.
 
-use super::Topics;
+use super::{CleanupPolicy, Topics};
 use crate::service::{Cause, ServiceError};
 use balsa_client::NewTopic;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Revision;
+#[cfg(not(madsim))]
+use balsa_common::units::plain_setting;
 use balsa_state::catalog::{
     check_in_sync_min, listed_settings, ConfigureTopic, SettingsChange, TopicSettingType, TopicSettings,
     INHERITED_RETENTION, INITIAL_PARTITIONS_SETTING, IN_SYNC_MIN, TOPIC_SETTINGS,
@@ -15,6 +17,8 @@ use std::sync::Arc;
 
 /// A setting's name and new value. `None` restores the default.
 pub type NamedSetting = (String, Option<String>);
+/// The value of each setting, and the records that a topic keeps with them.
+pub type SettingsInEffect = (BTreeMap<&'static str, String>, CleanupPolicy);
 
 impl Topics<'_> {
     /// The settings that are set on a topic, as this node knows them. `None` if the caller may not see them.
@@ -34,7 +38,7 @@ impl Topics<'_> {
         Some(values.collect())
     }
 
-    /// The values of all settings of a topic now, and after a change.
+    /// The settings of a topic now, and after a change.
     ///
     /// # Errors
     /// If the caller may not see them, the change is invalid, or the cluster metadata has no majority.
@@ -42,7 +46,7 @@ impl Topics<'_> {
         self,
         name: &str,
         setting: NamedSetting,
-    ) -> Result<[BTreeMap<&'static str, String>; 2], ServiceError> {
+    ) -> Result<[SettingsInEffect; 2], ServiceError> {
         self.service.access().permit(Operation::DescribeConfigs, Kind::Topic, name)?;
         let catalog = self.service.newest_catalog().await?;
         let topic = catalog.topic(name).ok_or_else(|| Cause::UnknownTopic(name.into()))?;
@@ -57,7 +61,8 @@ impl Topics<'_> {
             kept.extend(change.kept.into_iter().filter_map(|(name, value)| Some((name, value?))));
             let (settings, limit) =
                 (topic.settings.with(change.change), change.batch_bytes_max.unwrap_or(topic.batch_bytes_max));
-            BTreeMap::from(TOPIC_SETTINGS.map(|(name, kind)| (name, kind.value(name, settings, limit, &kept).0)))
+            let values = TOPIC_SETTINGS.map(|(name, kind)| (name, kind.value(name, settings, limit, &kept).0));
+            (BTreeMap::from(values), CleanupPolicy::of_settings(settings, &kept))
         }))
     }
 
@@ -108,7 +113,8 @@ impl Topics<'_> {
         self.set_hidden(name, INITIAL_PARTITIONS_SETTING, Some(topic.groups.len().to_string().into())).await
     }
 
-    /// Validates settings for a topic with this replication factor, and adds them to a change.
+    /// Validates settings for a topic with this replication factor, and adds them to a change. Durations and sizes may have
+    /// units.
     pub(in crate::service) async fn add_settings(
         self,
         configure: &mut ConfigureTopic,
@@ -120,6 +126,8 @@ impl Topics<'_> {
         }
         for (name, value) in settings {
             TopicSettingType::of(name).ok_or_else(|| Cause::Invalid(format!("there is no topic setting {name:?}")))?;
+            #[cfg(not(madsim))]
+            let value = value.as_deref().map(|value| plain_setting(name, value)).transpose().map_err(Cause::Invalid)?;
             configure.set(name, value.as_deref()).map_err(Cause::Invalid)?;
         }
         if let Some(Some(value)) = configure.kept.get(IN_SYNC_MIN) {
