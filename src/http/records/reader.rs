@@ -45,7 +45,7 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// How often the stream looks for new partitions, and says how far it came through records that nobody wants.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A stream that skips sends about so many records between two pauses, of so many partitions.
-const GLANCE_RECORDS: usize = 100;
+const GLANCE_RECORDS: u64 = 100;
 const GLANCE_PARTITIONS: usize = 20;
 /// The number of records that are searched together.
 const SEARCHED_AT_ONCE: usize = 512;
@@ -130,8 +130,12 @@ impl Reader {
                 self.ready.push_back(place);
             }
             let turns = if self.wanted.skips { self.ready.len().min(GLANCE_PARTITIONS) } else { self.ready.len() };
-            for place in self.ready.drain(..turns).collect::<Vec<usize>>() {
-                self.read(place, (GLANCE_RECORDS / turns) as u64, sink).await?;
+            let places = Vec::from_iter(self.ready.drain(..turns));
+            if self.wanted.skips {
+                self.skip_excess(&places).await;
+            }
+            for place in places {
+                self.read(place, sink).await?;
             }
             let is_due = looked.elapsed() >= LOOK_EVERY;
             if self.follows() && self.ready.is_empty() {
@@ -221,10 +225,32 @@ impl Reader {
         self.waiting.push(waiting.boxed());
     }
 
-    /// One turn of a partition. A stream that skips takes the `newest` records alone.
-    async fn read(&mut self, place: usize, newest: u64, sink: &Sink) -> Result<(), Status> {
+    /// Skips the oldest of these partitions' new records, if together they have more than [`GLANCE_RECORDS`].
+    async fn skip_excess(&mut self, places: &[usize]) {
+        let mut ends = Vec::new();
+        let mut backlogs = Vec::new();
+        for &place in places {
+            let Span { partition, next, end, .. } = self.spans[place];
+            // What was there at the start was asked for.
+            if next < end {
+                continue;
+            }
+            // The fetch reports a failure.
+            if let Ok(bounds) = self.partitions.offsets(partition, true).await {
+                ends.push((place, bounds.stable));
+                backlogs.push(bounds.stable.0.saturating_sub(next.0));
+            }
+        }
+        let share = largest_share(backlogs);
+        for (place, end) in ends {
+            self.skip_to(place, Offset(end.0.saturating_sub(share)));
+        }
+    }
+
+    /// One turn of a partition.
+    async fn read(&mut self, place: usize, sink: &Sink) -> Result<(), Status> {
         let Span { partition, group, next: before, .. } = self.spans[place];
-        let fetched = self.fetch(place, newest).await;
+        let fetched = self.fetch(place).await;
         let (tail, failure) = match self.partitions.hold_group(partition, group).await.and(fetched) {
             Ok(found) => (self.write(place, found, sink).await?, None),
             Err(status) if is_passing(&status) => (before, Some(status)),
@@ -243,14 +269,8 @@ impl Reader {
         Ok(())
     }
 
-    async fn fetch(&mut self, place: usize, newest: u64) -> Result<Found, Status> {
-        let Span { partition, next, end, may_start_later, .. } = self.spans[place];
-        // What was there at the start was asked for.
-        if self.wanted.skips && next >= end {
-            let stable = self.partitions.offsets(partition, true).await?.stable;
-            self.skip_to(place, Offset(stable.0.saturating_sub(newest)));
-        }
-        let next = self.spans[place].next;
+    async fn fetch(&mut self, place: usize) -> Result<Found, Status> {
+        let Span { partition, next, may_start_later, .. } = self.spans[place];
         let fetched = match &self.wanted.key {
             Some(key) if self.partitions.has_index() => self.partitions.fetch_key(partition, key, next).await,
             _ => self.partitions.fetch(partition, next).await,
@@ -363,10 +383,27 @@ impl Reader {
     }
 }
 
+/// How many records each partition may send. What a partition with a smaller backlog leaves goes to the others.
+fn largest_share(mut backlogs: Vec<u64>) -> u64 {
+    backlogs.sort_unstable();
+    let mut left = GLANCE_RECORDS;
+    for (served, &backlog) in backlogs.iter().enumerate() {
+        let share = left / (backlogs.len() - served) as u64;
+        if backlog > share {
+            return share;
+        }
+        left -= backlog;
+    }
+    GLANCE_RECORDS
+}
+
 /// The log time and hash of a record's batch.
 type Stamp = (TimestampMs, u64);
 
-fn records_within(batches: Vec<ReadBatch>, offsets: Range<Offset>) -> impl Iterator<Item = (Record, Stamp)> + Send {
+pub(super) fn records_within(
+    batches: Vec<ReadBatch>,
+    offsets: Range<Offset>,
+) -> impl Iterator<Item = (Record, Stamp)> + Send {
     let of_batch = |read: ReadBatch| batch::records(&read.batch).zip(std::iter::repeat((read.timestamp, read.hash)));
     batches.into_iter().flat_map(of_batch).filter(move |(record, _)| offsets.contains(&record.offset))
 }

@@ -278,6 +278,21 @@ async fn a_stream_that_skips_divides_its_hundred_records_among_twenty_partitions
 }
 
 #[tokio::test]
+async fn a_stream_that_skips_sends_a_burst_of_a_hundred_records_whole_however_it_is_spread() {
+    let stub = ServingNode::among(1).await;
+    let groups = stub.topic("t", 3, 1);
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/topics/t/records?skip").await;
+    for (group, records) in groups.into_iter().zip([90, 5, 5]) {
+        stub.append(group, small(records));
+    }
+    let mut counts = [0; 3];
+    for _ in 0..100 {
+        counts[events.next("").await["partition"].as_u64().unwrap() as usize] += 1;
+    }
+    assert_eq!(counts, [90, 5, 5]);
+}
+
+#[tokio::test]
 async fn a_stream_says_how_far_it_came_through_records_that_nobody_wants() {
     let stub = ServingNode::among(1).await;
     let group = stub.topic("t", 1, 1)[0];
