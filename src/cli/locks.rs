@@ -75,7 +75,7 @@ pub(super) fn json_line(name: &[u8], held: Option<&Held>) -> Value {
 
 /// `None` if the key is not a contender's.
 pub(super) fn lock_name(entry: &KeyEntry) -> Option<&[u8]> {
-    entry.key.strip_suffix(format!("/{:x}", entry.lease).as_bytes()).filter(|_| entry.lease != 0)
+    balsa_state::keys::leases::lock_name(&entry.key, entry.lease)
 }
 
 /// Shortens another client's bytes, and escapes what a terminal would interpret.

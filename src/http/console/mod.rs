@@ -3,13 +3,16 @@
 //! Most are calls of the gRPC API (`gateway`), so they are authorized, forwarded and audited like those of any client.
 
 mod gateway;
+mod key_source;
+mod keys;
+mod locks;
 mod preview;
 
 pub(super) use gateway::Gateway;
 
 use super::body::receive;
 use super::query::Query;
-use super::records::{held_back, offsets_at};
+use super::records::{dead_letters, held_back, offsets_at};
 use super::streams::Format;
 use super::Shared;
 use axum::body::Body;
@@ -24,6 +27,7 @@ use balsa_server::service::Service;
 use balsa_server::service::Traffic;
 use balsa_state::catalog::{why_ignored, GROUP_SETTINGS, TOPIC_SETTINGS};
 use futures::future::OptionFuture;
+use key_source::in_time;
 use serde_json::{json, Value};
 use std::sync::Arc;
 use tonic::Status;
@@ -54,6 +58,12 @@ async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut b
         "GroupSettings" => group_settings(&service, &subject).await?,
         "FindOffsets" => offsets_at(&service, &subject, query, head).await?,
         "HeldBack" => held_back(&service, &subject).await?.into(),
+        "DeadLetters" => Box::pin(dead_letters(&service, &subject)).await?,
+        "ListKeys" => {
+            let body = receive(&service, Traffic::Coordination, &mut body, BODY_BYTES_MAX).await?;
+            Box::pin(in_time(keys::list(&service, &body.bytes))).await?
+        }
+        "ListLocks" => Box::pin(in_time(locks::list(&service, &subject))).await?,
         "MayWriteKey" => service.access().may(Operation::Write, Kind::Keys, &subject).into(),
         "Preview" => preview::of(&service, &query.text("call").unwrap_or_default(), &subject, &mut query).await?.into(),
         _ => {

@@ -72,6 +72,8 @@ impl Look {
             futures::join!(survey::survey(service, asked, false), service.monitoring().cluster_figures());
         let mut look =
             Look { is_whole, survey: survey?, figures, placement: service.monitoring().placement(), group: None };
+        let is_focus = |group: &str| focus.group.as_deref() == Some(group);
+        look.figures.lags.retain(|lag| is_focus(&lag.group) || !service.queues().is_requeue_progress(&lag.group));
         // Asking for a group that is not there would make the topic of consumers.
         if let Some(name) = focus.group.as_ref().filter(|name| look.figures.lags.iter().any(|lag| *lag.group == **name))
         {
@@ -192,7 +194,8 @@ impl Look {
             Some(json!({"partition": number, "to": numbers(partition.moves_to.as_ref()?)}))
         });
         json!({
-            "name": *topic.name, "replication": topic.replication, "compacted": policy.compacts, "mirrored": is_mirrored,
+            "name": *topic.name, "id": topic.id.to_string(),
+            "replication": topic.replication, "compacted": policy.compacts, "mirrored": is_mirrored,
             "retention_ms": policy.retention.age_ms, "retention_bytes": policy.retention.bytes,
             "records": figures.map(|it| it.records), "bytes": figures.map(|it| it.bytes),
             "disk_bytes": figures.map(|it| it.disk_bytes), "archived_bytes": figures.map(|it| it.archived_bytes),

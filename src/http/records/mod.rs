@@ -1,9 +1,11 @@
 //! `GET /topics/NAME/records`: a topic as server-sent events or JSON lines, in the format of `balsa read -o json`.
 //!
 //! `wanted` parses the request, `spans` finds each partition's offset range, `reader` iterates over the ranges, and
-//! `partition` fetches from a replica. `decode` applies schemas on request, and `search` filters.
+//! `partition` fetches from a replica. `decode` applies schemas on request, and `search` filters. `letters` finds
+//! a share group's dead letters.
 
 mod decode;
+mod letters;
 mod mark;
 mod partition;
 mod reader;
@@ -11,6 +13,7 @@ mod search;
 mod spans;
 mod wanted;
 
+pub(super) use letters::dead_letters;
 pub(super) use reader::Reader;
 pub(super) use wanted::Wanted;
 

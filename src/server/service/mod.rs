@@ -62,7 +62,7 @@ pub use clients::ClientUsage;
 pub use clients::{Budgets, Clients};
 pub use error::{Cause, ServiceError};
 pub use indexes::{IndexProgress, Indexes, KeyQuery, KeyRecords};
-pub use keys::{KeyStore, KeysAt, KeysSize, LocalKeys, Reserved, ResponseSize};
+pub use keys::{KeyStore, KeysAt, KeysSize, KeysSnapshot, LocalKeys, LockNames, Reserved, ResponseSize};
 pub use leaders::Served;
 pub use memory::{Memory, Traffic};
 pub use monitoring::{

@@ -33,6 +33,12 @@ pub struct LeaseStanding {
     pub left_ms: u64,
 }
 
+/// The lock or election that a key contends for. A contender has the key `NAME/LEASE`, with its lease id in hexadecimal.
+#[must_use]
+pub fn lock_name(key: &[u8], lease: i64) -> Option<&[u8]> {
+    key.strip_suffix(format!("/{lease:x}").as_bytes()).filter(|_| lease != 0)
+}
+
 impl Keys {
     /// All leases, by id.
     pub fn leases(&self) -> impl ExactSizeIterator<Item = (i64, &Lease)> {

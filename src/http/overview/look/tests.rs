@@ -126,7 +126,7 @@ async fn a_topic_has_its_settings_its_sizes_and_its_rates_since_the_earlier_look
     let json = look.to_json(&stub.service, &focus(), Some((Duration::from_secs(2), &earlier)));
     let expected = json!({
         "name": "t", "replication": 1, "retention_ms": 60_000, "retention_bytes": 1 << 30, "records": 9, "bytes": 900,
-        "compacted": false, "mirrored": false, "archived_bytes": 0,
+        "id": stub.catalog().topic("t").unwrap().id.to_string(), "compacted": false, "mirrored": false, "archived_bytes": 0,
         "disk_bytes": 2_700, "records_second": 3.0, "bytes_second": 30.0, "leaders": [1], "short": [], "moves": [],
     });
     assert_eq!((&json["topics"][1], &json["topics"][0]["records_second"]), (&expected, &json!(0.0)));

@@ -7,6 +7,7 @@ use super::AccessControl;
 use crate::service::{LocalKeys, ServiceError};
 use balsa_common::access::{Kind, Names, Operation, Permission};
 use balsa_state::keys::{Keys, TxnOperation, TxnRequest};
+use bytes::Bytes;
 use std::collections::BTreeSet;
 
 impl AccessControl<'_> {
@@ -23,6 +24,39 @@ impl AccessControl<'_> {
     #[must_use]
     pub fn has_on_keys(self, operation: Operation, start: &[u8], end: &[u8]) -> bool {
         self.is_granted(|| Permission::keys(operation, Names::from_range(start, end)))
+    }
+
+    /// Whether [`AccessControl::permit_keys`] would let the caller read all of these. It records nothing.
+    pub(in crate::service) fn may_read_keys(self, names: Names) -> bool {
+        !self.rights_are_on(Kind::Keys) || self.has(&Permission::keys(Operation::Read, names))
+    }
+
+    /// The ranges of a prefix that the caller may read, in order. No two are adjacent.
+    #[must_use]
+    pub fn readable_keys(self, prefix: &[u8]) -> Vec<Names> {
+        let all = Names::Prefix(Bytes::copy_from_slice(prefix));
+        if self.may_read_keys(all.clone()) {
+            return vec![all];
+        }
+        // The result can change only where a rule begins or ends, so one key decides for all up to the next bound.
+        let (first, end) = all.to_range();
+        let mut bounds = BTreeSet::from([first]);
+        let access = self.applied_access();
+        for right in access.rights().filter(|right| right.permission.kind == Kind::Keys) {
+            bounds.insert(right.permission.names.start().clone());
+            bounds.extend(right.permission.names.end());
+        }
+        let mut ranges = Vec::new();
+        let mut start: Option<Bytes> = None;
+        for bound in bounds.into_iter().filter(|bound| !bound.is_empty() && all.contains(bound)) {
+            if self.may_read_keys(Names::One(bound.clone())) {
+                start = start.or(Some(bound));
+            } else if let Some(start) = start.take() {
+                ranges.push(Names::from_range(&start, &bound));
+            }
+        }
+        ranges.extend(start.map(|start| Names::from_range(&start, &end)));
+        ranges
     }
 
     /// Lets the caller do something to all keys there can be.

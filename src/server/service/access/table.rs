@@ -146,7 +146,7 @@ pub const TABLE: &[Row] = &[
     row(REST, "alter-configs group, or describe-configs group to read; to set up dead letters in any protocol, write their topic too", &["/balsa.v1.Queues/Configure"]),
     row(REST, "a user; to change them, alter-configs cluster", &["/balsa.v1.Topics/Defaults", "/balsa.v1.Cluster/KeysQuota"]),
     row(REST, "describe, read, write or delete subject, depending on the request; a user for lists, which are filtered", &["/balsa.internal.Schemas/CallRegistry", "/subjects", "/schemas", "/contexts"]),
-    row(REST, "what the same gRPC call needs; describe-configs topic or group for settings; read topic to preview a reset", &["/console/{call}"]),
+    row(REST, "what the same gRPC call needs; describe-configs topic or group for settings; read topic to preview a reset or list dead letters; lists have only the keys that the user may read", &["/console/{call}"]),
     row(REST, "read group and describe-configs group, and read its topics; with dead letters, read their topic and the group `GROUP.requeue`; write topic to append a job", &["/balsa.internal.DeadLetters/Requeue"]),
     row(REST, "read group, and read its topics", &["/balsa.internal.DeadLetters/Discard"]),
     row(REST, "describe topic; for a change, write, delete and alter topic; read topic for its guards; alter-configs topic to stop it", &["/balsa.internal.Mirrors/Copy"]),

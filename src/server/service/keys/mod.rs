@@ -7,10 +7,12 @@
 //! [`KeyStore`] owns the count of writes before the first quota, and proposes to `:keys`. It calls these
 //! capabilities: `access`, `clients`, `memory`.
 
+mod browse;
 mod key_figures;
 mod quota;
 mod scans;
 
+pub use browse::{KeysSnapshot, LockNames};
 pub use key_figures::KeysSize;
 pub use scans::{Reserved, ResponseSize};
 

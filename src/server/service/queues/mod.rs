@@ -22,6 +22,7 @@ mod upkeep;
 
 pub use acquire::{AcquireRequest, Acquired};
 pub use dead_letters::DEAD_LETTER_PREFIX;
+pub use requeue::REQUEUE_SUFFIX;
 pub use routing::{IdleQueues, QueueRoute};
 pub use settings::{QueueSettings, QueueStart};
 pub(super) use status::QueueReports;

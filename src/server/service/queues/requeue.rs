@@ -12,6 +12,8 @@ use balsa_state::proposal::Proposal;
 use futures::future::try_join_all;
 use std::sync::Arc;
 
+/// The consumer group `GROUP.requeue` records which dead letters of a share group were sent back.
+pub const REQUEUE_SUFFIX: &str = ".requeue";
 /// How many queues one request changes concurrently.
 const CHANGES_AT_ONCE: usize = 256;
 
@@ -42,6 +44,14 @@ impl WorkQueues<'_> {
             }
         }
         Ok(total)
+    }
+
+    /// Whether a consumer group only records which dead letters were sent back. Its lag includes other groups' letters.
+    #[must_use]
+    pub fn is_requeue_progress(self, consumer_group: &str) -> bool {
+        consumer_group
+            .strip_suffix(REQUEUE_SUFFIX)
+            .is_some_and(|group| self.queue_settings(group).dead_letters.is_some())
     }
 
     /// False until the cluster has the feature level.
