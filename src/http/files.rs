@@ -16,7 +16,7 @@ use tonic::Status;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'";
-const PAGE_BYTES_MAX: usize = 150_000;
+const PAGE_BYTES_MAX: usize = 200_000;
 
 macro_rules! files {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("page/", $name)))),*] };
@@ -24,9 +24,10 @@ macro_rules! files {
 
 const INDEX: &str = include_str!("page/index.html");
 const FILES: &[(&str, &str)] = files![
-    "access.js" "actions.js" "cluster.js" "connection.js" "dialog.js" "diff.js" "dom.js" "entries.js" "group.js"
-    "history.js" "icon.svg" "keys.js" "loaded.js" "logout.js" "main.js" "page.css" "parts.js" "records.js" "schemas.js"
-    "settings.js" "shell.js" "sign-on.js" "topic.js" "transactions.js"
+    "access.js" "actions.js" "cluster.js" "connection.js" "controls.js" "dialog.js" "diff.js" "dom.js" "entries.js"
+    "group.js" "history.js" "icon.svg" "json-syntax.js" "keys.js" "letters.js" "loaded.js" "locks.js" "logout.js"
+    "main.js" "matches.js" "page.css" "parts.js" "put-key.js" "records.js" "retention.js" "schemas.js" "settings.js"
+    "shell.js" "sign-on.js" "topic.js" "transactions.js" "values.js"
 ];
 
 const _: () = {

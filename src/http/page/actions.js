@@ -1,11 +1,11 @@
-// The actions on topics, groups and keys. Each returns a description for `openAction`.
+// The actions on topics and groups. Each returns a description for `openAction`.
 
 import { call, json } from "./connection.js";
 import { area, checkedPairs, DIGITS, input, pairs, select } from "./dialog.js";
-import { diff } from "./diff.js";
 import { counted, duration, h, href, link, parametersOf, sum, table } from "./dom.js";
-import { fromText, toBase64 } from "./entries.js";
+import { jsonMistake } from "./json-syntax.js";
 import { more, ROWS_MAX } from "./parts.js";
+import { resumedLimits, retentionPreview } from "./retention.js";
 import { readable } from "./settings.js";
 import { command } from "./shell.js";
 
@@ -18,7 +18,7 @@ export const createTopic = () => ({
     input("Name", "topic", { required: true }),
     input("Partitions", "partitions", { ...DIGITS, placeholder: "1" }),
     input("Replicas", "replication", { ...DIGITS, placeholder: "3, or all nodes if there are fewer" }),
-    area("Settings, one per line", "settings", "", { rows: 2, placeholder: "retention.ms=86400000" }),
+    area("Settings, one per line", "settings", "", { rows: 2, placeholder: "retention.ms=7d\nretention.bytes=10GB" }),
   ],
   equivalent: ({ topic, partitions, replication, settings }) =>
     command("topic create", [topic.trim()], ["partitions", partitions], ["replication", replication], ...repeated("config", settings)),
@@ -32,22 +32,32 @@ export const createTopic = () => ({
 
 /** The node refuses the change if the topic's settings are no longer those of the preview. */
 export function changeSetting(topic, name, before, whyIgnored) {
+  /** The value of the last preview, the parameters that confirm it, and the settings that must come with it. */
   let previewed;
   const shown = (value) => [value || "empty", readable({ name, value }) && `(${readable({ name, value })})`].filter(Boolean).join(" ");
   const ignored = whyIgnored && h("p.warn", `This setting has no effect: ${whyIgnored}.`);
-  const deletes = /retention|cleanup|compaction/.test(name) && h("p.warn", "This setting decides which records are deleted. Deleted records cannot be brought back.");
+  const decidesRetention = /^(retention\.|cleanup\.policy)/.test(name);
+  const deletes = /retention|compaction/.test(name) && h("p.warn", "This setting decides which records are deleted. Deleted records cannot be brought back.");
+  const units = name.endsWith(".ms") ? "Milliseconds, or a duration such as 7d or 1h30m." : name.endsWith("bytes") && "Bytes, or a size such as 10GB or 512MiB.";
   return {
     title: `Change ${name} of ${topic}`,
     label: "Change",
-    fields: [input(name, "value", { value: before, placeholder: "empty restores the default" })],
-    equivalent: ({ value }) => command("topic alter", [topic], value.trim() ? ["config", `${name}=${value.trim()}`] : ["delete-config", name]),
+    fields: [input(name, "value", { value: before, placeholder: "empty restores the default" }), units && h("small", units)],
+    equivalent({ value }) {
+      const others = previewed?.value === value ? previewed.resumed.map((limit) => ["config", `${limit.name}=${limit.value}`]) : [];
+      return command("topic alter", [topic], value.trim() ? ["config", `${name}=${value.trim()}`] : ["delete-config", name], ...others);
+    },
     async preview({ value }) {
       const asked = { name: topic, setting: name, value: value.trim() };
       const { before, after, state } = await call(`Preview?${parametersOf({ ...asked, call: "AlterTopic" })}`);
-      previewed = parametersOf({ ...asked, state });
-      return [h("p", `Change ${name} from ${shown(before[name])} to ${asked.value ? "" : "its default, "}${shown(after[name])}?`), deletes, ignored];
+      previewed = { value, parameters: parametersOf({ ...asked, state }), resumed: name === "cleanup.policy" ? resumedLimits(before, after) : [] };
+      const question = h("p", `Change ${name} from ${shown(before.values[name])} to ${asked.value ? "" : "its default, "}${shown(after.values[name])}?`);
+      return [question, decidesRetention ? await retentionPreview(topic, before, after) : deletes, ignored];
     },
-    run: ({ value }) => call(`AlterTopic?${previewed}`, { name: topic, settings: [{ name, value: value.trim() || undefined }] }).then(() => "Changed."),
+    async run({ value }) {
+      await call(`AlterTopic?${previewed.parameters}`, { name: topic, settings: [{ name, value: value.trim() || undefined }, ...previewed.resumed] });
+      return "Changed.";
+    },
   };
 }
 
@@ -55,11 +65,9 @@ export function appendRecord(topic) {
   /** The idempotency key of each request that was sent. */
   const keys = new Map();
   const asJson = (name, text) => {
-    try {
-      return JSON.parse(text), text;
-    } catch (error) {
-      throw new Error(`With a schema, the ${name} must be JSON: ${error.message}`);
-    }
+    const mistake = jsonMistake(text);
+    if (mistake) throw new Error(`With a schema, the ${name} must be JSON. ${mistake}`);
+    return text;
   };
   return {
     title: `Append a record to ${topic}`,
@@ -72,8 +80,9 @@ export function appendRecord(topic) {
       area("Headers, one per line", "headers", "", { rows: 2, placeholder: "NAME=VALUE" }),
     ],
     equivalent: ({ value, key, partition, schema, key_schema, headers }) =>
-      command("append", [topic, value], ["key", key], ["partition", partition], ["schema", schema], ["key-schema", key_schema], ...repeated("header", headers)),
-    async run({ value, key, partition, schema, key_schema, headers }) {
+      command("append", [topic, value], ["key", key], ["partition", partition], ["schema", schema.trim()], ["key-schema", key_schema.trim()], ...repeated("header", headers)),
+    async run({ value, key, partition, headers, ...subjects }) {
+      const [schema, key_schema] = [subjects.schema.trim(), subjects.key_schema.trim()];
       // JSON for a schema is inserted as text, because parsing it would round long numbers.
       const field = (name, text, subject) => `"${name}":${subject ? asJson(name, text) : JSON.stringify(text)}`;
       const listed = field("headers", checkedPairs(headers).map(([key, value]) => ({ key, value })));
@@ -156,19 +165,3 @@ export function requeue(group) {
     run: (_, report) => send(false, report).then(([letters, gone]) => [`Sent ${letters} back.`, gone]),
   };
 }
-
-/** Without `old`, it creates a key. It fails if another client has changed the key meanwhile. */
-export const putKey = (old) => ({
-  title: old ? "Edit a key" : "Create a key",
-  label: old ? "Overwrite" : "Create",
-  fields: [input("Key", "key", { required: true, value: old?.key, disabled: !!old }), area("Value", "value", old?.value)],
-  equivalent: ({ key, value }) => command("kv put", [old?.key ?? key, value], ["lease", old?.lease && BigInt.asUintN(64, BigInt(old.lease)).toString(16).padStart(16, "0")], ["if-revision", old?.mod_revision ?? "0"]),
-  preview: old && (({ value }) => diff(old.value, value)),
-  async run(values) {
-    const [key, value] = [old?.key ?? values.key, values.value].map((text) => toBase64(fromText(text)));
-    const compare = [{ key, target: "MOD", mod_revision: old?.mod_revision ?? "0" }];
-    const { succeeded, header } = await json("v3/kv/txn", JSON.stringify({ compare, success: [{ request_put: { key, value, lease: old?.lease } }] }));
-    if (!succeeded) throw new Error(old ? "Not saved: the key has changed since you opened it." : "Not saved: this key exists.");
-    return `Saved at revision ${header.revision}.`;
-  },
-});

@@ -4,7 +4,7 @@ import { createTopic } from "./actions.js";
 import { actionButton } from "./dialog.js";
 import { card, counted, duration, h, link, NOTHING, number, patch, remark, sentence, size, sum, table, when } from "./dom.js";
 import { hasAllLags, recentEvents } from "./history.js";
-import { lagsTable, more, nodeName, retention, ROWS_MAX, strip, tile } from "./parts.js";
+import { groupTotals, incompleteGroups, lagsTable, more, nodeName, retention, ROWS_MAX, strip, tile } from "./parts.js";
 
 export function clusterView() {
   const [load, nodes, topics, count, consumers, recent] = ["div.tiles", "div", "div", "span.dim", "div", "div"].map((kind) => h(kind));
@@ -20,9 +20,9 @@ export function clusterView() {
     patch(nodes, card("Nodes", null, nodesTable(look)));
     patch(count, `${number(look.topics.length)}, with ${counted(sum(look.topics.map((topic) => topic.leaders.length)), "partition")}`);
     patch(topics, topicsTable(look, look.topics.filter((topic) => fits(topic.name))));
-    const lags = look.lags.filter((lag) => fits(lag.group, lag.topic));
-    const none = remark(look.lags.length ? "No consumer group matches the filter." : "There are no consumer groups yet.");
-    patch(consumers, card("Consumer groups", null, lags.length ? lagsTable(lags) : none, more(lags.length, "row")));
+    const groups = groupTotals(look.lags).filter(({ group, topics }) => fits(group, ...topics));
+    const none = look.lags.length ? remark("No consumer group matches the filter.") : look.has_all_groups !== false && remark("There are no consumer groups yet.");
+    patch(consumers, card("Consumer groups", null, groups.length ? lagsTable(groups, look) : none, incompleteGroups(look)));
     patch(recent, card("Events", h("span.dim", "UTC"), eventsList(look)));
   }
 

@@ -9,6 +9,7 @@ const SILENCE_MS = 8000;
 const RETRY_MS = 1000;
 /** Longer than the node's own timeouts. */
 const REQUEST_MS = 40_000;
+const NOT_RESPONDING = "The node is not responding.";
 
 /** It lasts as long as the tab, and no other origin can read it. The password is never kept. */
 export const token = {
@@ -24,14 +25,22 @@ export async function ask(path, options = {}) {
   // The node offers no Basic challenge to this page, because the browser would open its own dialog.
   const sent = token.get();
   const headers = { "x-requested-with": "balsa", ...(sent && { authorization: `Bearer ${sent}` }), ...options.headers };
-  const answer = await fetch(path, { ...options, headers });
+  const answer = await fetch(path, { ...options, headers }).catch(unreachable);
   if (answer.ok) return answer;
   if (outage && answer.status === 401) throw outage;
-  const text = await answer.text();
-  const told = answer.headers.get("content-type")?.endsWith("json") ? JSON.parse(text) : { error: text };
-  const error = refusal({ error: told.error ?? told.message, status: answer.status });
+  const error = refusal({ error: await reasonOf(answer), status: answer.status });
   if (answer.status === 401 && sent && sent === token.get()) dispatchEvent(new CustomEvent("login-ended", { detail: error }));
   throw error;
+}
+
+const unreachable = () => Promise.reject(new Error(NOT_RESPONDING));
+
+/** The node sends JSON or plain text. A proxy may send a whole page, or nothing. */
+async function reasonOf(answer) {
+  const type = answer.headers.get("content-type") ?? "";
+  const told = type.endsWith("json") ? await answer.json().catch(() => null) : type.startsWith("text/plain") && { error: await answer.text().catch(() => "") };
+  const reason = told?.error ?? told?.message;
+  return typeof reason === "string" && reason.trim() ? reason.replace(/^etcdserver: (mvcc: )?/, "") : `The request failed with HTTP status ${answer.status}.`;
 }
 
 const refusal = ({ error, status }) => Object.assign(new Error(error), { status });
@@ -41,7 +50,7 @@ export async function json(path, body, headers) {
   try {
     return await (await ask(path, { method: body ? "POST" : "GET", body, headers, signal: AbortSignal.timeout(REQUEST_MS) })).json();
   } catch (error) {
-    throw Object.assign(error.status ? error : new Error("The node is not responding."), { mayHaveHappened: !(error.status < 500) });
+    throw Object.assign(error.status ? error : new Error(NOT_RESPONDING), { mayHaveHappened: !(error.status < 500) });
   }
 }
 
@@ -60,8 +69,8 @@ export async function logIn(user, password) {
 /** Asks the cluster to refuse a token. The request has no timeout and outlives the tab, so a node that hangs gets it later. */
 export async function endToken(ended) {
   const headers = { "x-requested-with": "balsa", authorization: `Bearer ${ended}` };
-  const answer = await fetch("token", { method: "DELETE", headers, keepalive: true });
-  if (!answer.ok && answer.status !== 401) throw new Error((await answer.json()).error);
+  const answer = await fetch("token", { method: "DELETE", headers, keepalive: true }).catch(unreachable);
+  if (!answer.ok && answer.status !== 401) throw new Error(await reasonOf(answer));
 }
 
 /**
@@ -91,7 +100,7 @@ export function follow(query, hear, lose, place = []) {
         position = id ?? position;
         hasRecords &&= event !== "end";
         place = [position, hasRecords];
-        if (!(isResumed && event === "start")) hear(event, data && JSON.parse(data), id);
+        if (!(isResumed && event === "start")) hear(event, data && (event === "record" ? parseRecord(data) : JSON.parse(data)), id);
       }
       throw new Error("the stream was closed");
     } catch (error) {
@@ -108,6 +117,12 @@ export function follow(query, hear, lose, place = []) {
     attempt.abort();
     return place;
   };
+}
+
+/** JavaScript rounds long numbers, so a record also gets their `digits`. They come before its key. */
+function parseRecord(text) {
+  const numbers = text.slice(0, text.indexOf(',"key":')).matchAll(/"(\w+)":(\d+)/g);
+  return { ...JSON.parse(text), digits: Object.fromEntries(Array.from(numbers, ([, name, digits]) => [name, digits])) };
 }
 
 /** The fields of each event, as the node writes them: one line each. */

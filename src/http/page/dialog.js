@@ -115,6 +115,8 @@ export function openAction({ title, fields = [], equivalent, preview, previewLab
       }
       submit.focus();
     }
+    // A preview or a conflict can change the command.
+    patch(shell, equivalent(values));
     isBusy = inputs.disabled = !submit.isConnected;
   };
   close.onclick = () => dialog.close();

@@ -1,89 +1,167 @@
-// The key view. It reads through etcd's JSON API, and reloads only when the revision changes.
+// The key view: locks, and one page of the keys and folders with a prefix. A whole value is loaded when its row is opened.
 
-import { putKey } from "./actions.js";
-import { ask, call } from "./connection.js";
+import { call, json } from "./connection.js";
+import { choice, controls } from "./controls.js";
 import { actionButton } from "./dialog.js";
 import { card, counted, h, href, number, parametersOf, patch, remark, sentence, size } from "./dom.js";
-import { arrange, brief, choice, controls, copyValueButton, entry, exactText, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
+import { arrange, copyValueButton, entry, fromBase64, fromPercent, isHeld, reformat, toBase64, toText } from "./entries.js";
 import { changes } from "./loaded.js";
+import { locksCard } from "./locks.js";
+import { isCurrent } from "./parts.js";
+import { leaseName, putKey } from "./put-key.js";
+import { brief, isBinary, whole } from "./values.js";
 
-const KEYS_MAX = 200;
 // The node sorts the whole range for each reload in the order of changes.
 const SORTED_LIVE_MAX = 100_000;
 
-export function keysView(_, parameters) {
-  const [list, state, foot, quota] = [h("div.entries"), h("span.dim"), h("div"), h("div")];
-  const prefix = fromText(parameters.prefix ?? "");
-  // UTF-8 has no byte 255, so the last one can rise. One zero byte stands for the first key, and for no end.
-  const [key, end] = prefix.length ? [prefix, prefix.with(-1, prefix.at(-1) + 1)] : [[0], [0]];
-  const range = { key: toBase64(key), range_end: toBase64(end), serializable: true, revision: parameters.revision };
-  const order = parameters.order === "newest" && { sort_order: "DESCEND", sort_target: "MOD" };
-  const read = async (more) => (await ask("v3/kv/range", { method: "POST", body: JSON.stringify({ ...range, ...more }) })).json();
-  let isLive = !parameters.paused && !parameters.revision;
-  let revision, accessRevision, isAsking, seen = changes, lines = new Map();
+/** A row is drawn again when this changes. */
+const idOf = (row) => (row.folder ? `${row.folder} has ${row.keys}` : `${row.key} at ${row.mod_revision}`);
 
-  async function refresh() {
-    if (revision && (await read({ count_only: true })).header.revision === revision) return;
-    const { header, kvs = [], count = 0 } = await read({ limit: KEYS_MAX, ...order });
-    const lineOf = (kv, id) => [id, lines.get(id) ?? line(kv, parameters.as, !!revision)];
-    lines = new Map(kvs.map((kv) => lineOf(kv, `${kv.key} ${kv.mod_revision}`)));
-    revision = header.revision;
-    if (order && count > SORTED_LIVE_MAX) isLive = false;
-    arrange(list, [...lines.values()]);
-    patch(foot, remark(count > KEYS_MAX ? `${KEYS_MAX} of ${counted(+count, "key")}. Enter a longer prefix to see the others.` : `${counted(+count, "key")}.`));
+export function keysView(_, parameters) {
+  const [list, state, folders, foot, quota] = [h("div.entries"), h("span.dim"), h("div", path(parameters)), h("div"), h("div")];
+  const { prefix = "", from, order, revision } = parameters;
+  const locks = locksCard(prefix);
+  const form = controls({
+    view: "keys",
+    parameters,
+    fields: [["Prefix", "prefix", "all keys"], ["At revision", "revision", "now"]],
+    choices: choice("Order", "order", parameters, [["", "by key"], ["newest", "last changed"]]),
+    pinning: ["revision"],
+    reformat: redraw,
+  });
+  let follows = !parameters.paused && !revision;
+  let look, page, accessRevision, isAsking;
+  let seen = changes;
+  let lines = new Map();
+
+  /** Links carry the format too. */
+  function redraw() {
+    reformat(list);
+    for (const row of page?.rows.filter((row) => row.folder) ?? []) patch(lines.get(idOf(row)), [...folderLine(row, parameters).children]);
+    patch(folders, path(parameters));
+    if (page) patch(foot, summary(page, parameters, look.keys.prefixes));
   }
 
-  async function show({ keys, keys_size: use, access_revision: currentAccess }) {
-    patch(quota, use && remark(`All keys use ${size(use.live_bytes)} of their quota of ${size(use.quota_bytes)}.`));
-    // The first key request creates the internal topic, and looking must not change anything.
-    if (!keys.exist) return patch(foot, remark(sentence("There are no keys yet. Create one with `balsa kv put KEY VALUE`.")));
-    const isPaused = !!revision && !isLive && seen === changes;
-    if (isAsking || (isPaused && accessRevision === currentAccess)) return;
-    const holds = isPaused || (isHeld(list) && seen === changes);
-    seen = changes;
+  async function refresh(knownRevision) {
+    if (revision && !/^\s*[1-9]\d{0,14}\s*$/.test(revision)) throw new Error("The revision must be a whole number above 0.");
+    const listed = await call("ListKeys", { prefix, from, revision: +revision || 0, is_newest_first: order === "newest", known_revision: knownRevision });
+    if (!listed.rows) return;
+    const opened = new Set([...list.querySelectorAll("[open]")].map((line) => line.dataset.key));
+    const create = (row) => (row.folder ? folderLine(row, parameters) : keyLine(row, parameters, !!page, opened.has(row.key)));
+    lines = new Map(listed.rows.map((row) => [idOf(row), lines.get(idOf(row)) ?? create(row)]));
+    page = listed;
+    if (order === "newest" && page.keys > SORTED_LIVE_MAX) follows = false;
+    arrange(list, [...lines.values()]);
+    patch(foot, summary(page, parameters, look.keys.prefixes));
+  }
+
+  async function update() {
+    const [currentAccess, currentChanges] = [look.access_revision, changes];
+    // A list that stands still must lose the keys that the user may no longer read.
+    const isOutdated = !page || accessRevision !== currentAccess || seen !== currentChanges;
+    if (isAsking || (!isOutdated && (!follows || isHeld(list)))) return;
     isAsking = true;
     try {
-      if (!holds) await refresh();
-      // A list that stands still must go if the permission to read it has gone.
-      else if (accessRevision !== currentAccess) await read({ count_only: true });
-      accessRevision = currentAccess;
+      await refresh(isOutdated ? undefined : page.revision);
+      [accessRevision, seen] = [currentAccess, currentChanges];
     } catch (error) {
-      const readable = keys.prefixes.map((prefix) => h("a", { href: href("keys", null, { prefix }) }, prefix));
-      revision = null;
+      page = null;
+      lines = new Map();
       arrange(list, []);
-      patch(foot, h("p.remark.grave", error.message), readable.length > 0 && remark("You have permission to read these prefixes:", readable));
+      patch(foot, h("p.remark.grave", error.message));
     }
     isAsking = false;
-    patch(state, revision && [`revision ${number(+(parameters.revision ?? revision))}`, isLive && (holds ? " · paused while you read" : " · live")]);
   }
 
-  const fields = [["Prefix", "prefix", "all keys"], ["At revision", "revision", "now"]];
-  const form = controls("keys", null, parameters, fields, choice("Order", "order", parameters, [["", "by key"], ["newest", "last changed"]]));
-  const columns = h("div.columns", ["Key", "Revision", "Version", "Value"].map((title) => h("span", title)));
-  return { title: "Keys", elements: [h("div.keys", card("Keys", [state, actionButton("Create key", "put", putKey)], form, columns, list, foot, quota))], show };
+  function showState() {
+    const isListed = !!page || !look.keys.exist;
+    const delay = !isCurrent(look) ? "may be outdated" : isHeld(list) && "paused while you read";
+    form.showLive(follows, isListed && !delay);
+    patch(state, [page?.revision && `revision ${number(+revision || page.revision)}`, follows && isListed && (delay || "live")].filter(Boolean).join(" · "));
+  }
+
+  async function show(newest) {
+    look = newest;
+    const use = look.keys_size;
+    patch(quota, use && remark(`All keys use ${size(use.live_bytes)} of their quota of ${size(use.quota_bytes)}.`));
+    showState();
+    if (!look.keys.exist) return patch(foot, remark(sentence("There are no keys yet. Create one with `balsa kv put KEY VALUE`.")));
+    if (!revision) locks.refresh();
+    await update();
+    showState();
+  }
+
+  function lose() {
+    if (!look) return;
+    look = { ...look, is_lost: true };
+    showState();
+  }
+
+  const columns = h("div.columns", ["Key", "Revision", "Version", "Size", "Value"].map((title) => h("span", title)));
+  const keys = card("Keys", [state, actionButton("Create key", "put", () => putKey())], form.element, folders, columns, list, foot, quota);
+  return { title: "Keys", elements: [locks.element, h("div.keys", keys)], show, lose };
+}
+
+/** A link to the first page of a prefix, or to the page `from`. */
+const keysLink = (text, parameters, place) => h("a", { href: href("keys", null, { ...parameters, from: "", ...place }) }, text);
+
+/** Links to the folders above the prefix. */
+function path(parameters) {
+  const segments = parameters.prefix?.match(/.[^/]*\/?/gs) ?? [];
+  const step = (segment, place) => [" › ", place + 1 < segments.length ? keysLink(segment, parameters, { prefix: segments.slice(0, place + 1).join("") }) : segment];
+  return segments.length > 0 && h("p.path", keysLink("All keys", parameters, { prefix: "" }), segments.map(step));
+}
+
+function summary({ keys, next, is_limited: isLimited }, parameters, readablePrefixes) {
+  const turn = (text, from) => keysLink(text, parameters, { from });
+  const others = !keys && isLimited && readablePrefixes.map((prefix) => h("a", { href: href("keys", null, { prefix }) }, prefix));
+  return [
+    remark(`${counted(keys, "key")}${isLimited ? " that you have permission to read" : ""}.`, parameters.from && turn("First page", ""), next && turn("Next page", next)),
+    others.length > 0 && remark("You have permission to read these prefixes:", others),
+  ];
+}
+
+function folderLine({ folder, keys }, parameters) {
+  return h("div.entry.folder", keysLink(folder, parameters, { prefix: folder }), h("span.dim", counted(keys, "key")));
+}
+
+function keyLine(row, parameters, isFresh, isOpen) {
+  const key = fromPercent(row.key);
+  const preview = row.preview == null ? null : fromPercent(row.preview);
+  const cells = () => [
+    brief(key, parameters.as),
+    h("span.dim", row.mod_revision),
+    h("span.dim", row.version),
+    h("span.dim", size(row.bytes)),
+    preview ? brief(preview, parameters.as, undefined, preview.length < row.bytes) : h("i.dim", "open to load"),
+  ];
+  const element = entry(cells, () => details(key, parameters));
+  element.classList.toggle("fresh", isFresh);
+  element.dataset.key = row.key;
+  element.open = isOpen;
+  return element;
+}
+
+async function details(key, parameters) {
+  const request = { key: toBase64(key), revision: parameters.revision?.trim(), serializable: true };
+  const [stored] = (await json("v3/kv/range", JSON.stringify(request))).kvs ?? [];
+  if (!stored) throw new Error("This key has been deleted.");
+  const value = fromBase64(stored.value ?? "");
+  const lease = stored.lease ? `, attached to lease ${leaseName(stored.lease)}` : "";
+  const about = h("span.dim", whole(key, "plain"), `\ncreated at revision ${stored.create_revision}, changed at ${stored.mod_revision}${lease}\n`);
+  // A text area would replace carriage returns.
+  const isEditable = !isBinary(key) && !isBinary(value) && !value.includes(13);
+  const edit = isEditable ? editButton(toText(key), stored) : h("span.dim.change", sentence("Use `balsa kv put` for binary data or carriage returns."));
+  return { buttons: [copyValueButton(value), edit], contents: [about, whole(value, parameters.as)] };
 }
 
 /** The permission depends on the key. If the node cannot be asked now, it still checks the change. */
-function editButton(old) {
-  const button = actionButton("Edit", "put", () => putKey(old));
+function editButton(key, stored) {
+  const button = actionButton("Edit", "put", () => putKey(key, stored));
   const disable = () => {
     delete button.dataset.needs;
     button.disabled = true;
   };
-  call(`MayWriteKey?${parametersOf({ name: old.key })}`).then((may) => may || disable(), () => {});
+  call(`MayWriteKey?${parametersOf({ name: key })}`).then((may) => may || disable(), () => {});
   return button;
-}
-
-function line(kv, as, isFresh) {
-  const [key, value] = [fromBase64(kv.key), fromBase64(kv.value ?? "")];
-  const lease = kv.lease ? `, attached to lease ${BigInt(kv.lease).toString(16)}` : "";
-  const about = () => h("span.dim", whole(key, exactText(key) == null ? "bytes" : "text"), `\ncreated at revision ${kv.create_revision}${lease}\n`);
-  const cells = [brief(key, exactText(key) == null ? "bytes" : as), h("span.dim", kv.mod_revision), h("span.dim", kv.version), brief(value, as)];
-  const old = () => ({ ...kv, key: exactText(key), value: exactText(value) });
-  // A text area would replace carriage returns.
-  const isEditable = ({ key, value }) => key != null && value != null && !value.includes("\r");
-  const edit = () => (isEditable(old()) ? editButton(old()) : h("span.dim.change", sentence("Use `balsa kv put` for binary data or carriage returns.")));
-  const element = entry(cells, () => [about(), whole(value, as)], () => [copyValueButton(value, kv.value), edit()]);
-  element.classList.toggle("fresh", isFresh);
-  return element;
 }

@@ -4,19 +4,22 @@ import { card, h, number, patch, remark, sentence, table } from "./dom.js";
 import { more, ROWS_MAX } from "./parts.js";
 
 const RELOAD_MS = 5000;
-/** Counts the actions that have succeeded. */
+/** After a slow request, the pause is this many times as long as the request. */
+const REST_FACTOR = 5;
+/** Counts the actions that have succeeded, or have found that the page is out of date. */
 export let changes = 0;
 addEventListener("changed", () => changes++);
 
 /** Returns a function for the view's `show`. It calls `load` at intervals and after each action, and passes on the data or the error. */
-export function poll(load, show, fail) {
+export function poll(load, show, fail, intervalMs = RELOAD_MS) {
   let [due, seen, isLoading] = [0, changes, false];
   return async () => {
     if (isLoading || (performance.now() < due && seen === changes)) return;
     [isLoading, seen] = [true, changes];
+    const began = performance.now();
     try {
       show(await load());
-      due = performance.now() + RELOAD_MS;
+      due = performance.now() + Math.max(intervalMs, REST_FACTOR * (performance.now() - began));
     } catch (error) {
       // Each denied request is counted as a refusal, which operators review.
       due = error.status === 403 ? Infinity : 0;

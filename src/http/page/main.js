@@ -1,7 +1,7 @@
 // The entry point: routes the URL to a view, connects the event stream, and shows the health banner.
 //
-// A view is `{title, elements, query, show(look), hear(event, data, id)}`. `query` holds the stream's parameters, `show`
-// gets each cluster update, and `hear` all other events. A view that changes its query dispatches `reconnect`.
+// A view is `{title, elements, query, show(look), hear(event, data, id), lose()}`. `query` holds the stream's parameters, `show`
+// gets each cluster update, `hear` all other events, and `lose` each disconnect. A view that changes its query dispatches `reconnect`.
 
 import { accessView } from "./access.js";
 import { clusterView } from "./cluster.js";
@@ -50,7 +50,14 @@ function connect({ type } = {}) {
   place = hangUp?.() ?? place;
   if (type !== "visibilitychange" || !(view?.query?.where || view?.query?.key)) place = undefined;
   clearTimeout(reread);
-  hangUp = document.hidden || !view ? null : follow(new URLSearchParams(view.query), hear, lose, place);
+  hangUp = document.hidden || !view ? null : follow(new URLSearchParams(view.query), hear, disconnected, place);
+}
+
+/** The last update stays on display, and a view that is opened later gets it too. */
+function disconnected(error) {
+  if (look) look.is_lost = true;
+  view?.lose?.();
+  lose(error);
 }
 
 function hear(event, data, id) {

@@ -1,11 +1,13 @@
-// Components shared by the views: node names, partition maps, tiles with charts, and the lag table.
+// Components shared by the views: node names, partition maps, tiles with charts, and the tables of lags.
 
-import { clock, counted, duration, h, link, number, size, table } from "./dom.js";
+import { clock, counted, duration, h, link, NOTHING, number, remark, size, sum, table } from "./dom.js";
 import { PAST_MS, points } from "./history.js";
 
 /** The row limit of a table. The most important rows come first. */
 export const ROWS_MAX = 50;
 const HUES = 6;
+/** How many topics the row of a group names. */
+const TOPICS_NAMED = 3;
 
 const hue = (node) => (node ? `n${(node - 1) % HUES}` : "unled");
 export const nodeName = (node, text = `node ${node}`) => h(`span.node.${hue(node)}`, node ? text : h("span.grave", "no leader"));
@@ -71,6 +73,11 @@ export function retention({ compacted, retention_ms: ms, retention_bytes: bytes 
   return [compacted && "compacted", ms != null && duration(ms), bytes != null && size(bytes)].filter(Boolean).join(", ") || "unlimited";
 }
 
+/** False if the node has no majority, or the stream from it is lost: its figures may then be old. */
+export const isCurrent = (look) => look.stale_ms == null && !look.is_lost;
+
+export const incompleteGroups = (look) => look.has_all_groups === false && remark("Further consumer groups are unknown: their nodes cannot be reached.");
+
 function trend({ records, growth, members, silent_partitions: silent }) {
   if (silent) return null;
   if (!records) return h("span.dim", "up to date");
@@ -80,16 +87,42 @@ function trend({ records, growth, members, silent_partitions: silent }) {
   return h("span.dim", members ? "steady" : "no members");
 }
 
-/** Largest lag first. */
-export function lagsTable(lags) {
-  const silent = (lag) => lag.silent_partitions > 0 && h("span.warn", ` + ${counted(lag.silent_partitions, "unreachable partition")}`);
-  return table(lags.toSorted((a, b) => b.records - a.records).slice(0, ROWS_MAX), [
+/** A lag that leaves out unreachable partitions is a lower bound. */
+export function lagAmount({ records, silent_partitions: silent }) {
+  if (!silent) return number(records);
+  return h("span.warn", { title: `without ${counted(silent, "unreachable partition")}` }, records ? `at least ${number(records)}` : "unknown");
+}
+
+/** The lag of one group in all its `topics`, which come largest first. */
+export function totalLag(lags) {
+  const total = (field) => sum(lags.map((lag) => lag[field]));
+  const topics = lags.toSorted((a, b) => b.records - a.records).map((lag) => lag.topic);
+  return { ...lags[0], topics, records: total("records"), growth: total("growth"), silent_partitions: total("silent_partitions") };
+}
+
+function topicLinks({ topic, topics = [topic] }) {
+  const links = topics.slice(0, TOPICS_NAMED).map((name, place) => [place > 0 && ", ", link("topics", name)]);
+  return [links, topics.length > TOPICS_NAMED && h("span.dim", ` and ${number(topics.length - TOPICS_NAMED)} more`)];
+}
+
+/** The rows are lags in one topic, or totals of groups. The largest comes first, and an unknown one before a known zero. */
+export function lagsTable(lags, look) {
+  const rows = lags.toSorted((a, b) => b.records - a.records || b.silent_partitions - a.silent_partitions);
+  const columns = [
     ["Group", (lag) => [link("groups", lag.group), lag.is_share && h("span.dim", " share group")], "long"],
-    ["Topic", (lag) => link("topics", lag.topic), "long"],
+    [lags[0]?.topics ? "Topics" : "Topic", topicLinks, "long"],
     ["Members", (lag) => number(lag.members), "number.wide"],
-    ["Lag in offsets", (lag) => [number(lag.records), silent(lag)], "number"],
-    ["Trend", trend, "wide"],
-  ]);
+    ["Lag in offsets", lagAmount, "number"],
+    ["Trend", (lag) => (isCurrent(look) ? h("span.trend", trend(lag) ?? NOTHING) : null), "wide"],
+  ];
+  return [table(rows.slice(0, ROWS_MAX), columns), more(rows.length, lags[0]?.topics ? "group" : "row")];
+}
+
+/** One total for each group. */
+export function groupTotals(lags) {
+  const groups = new Map(lags.map((lag) => [lag.group, []]));
+  for (const lag of lags) groups.get(lag.group).push(lag);
+  return [...groups.values()].map(totalLag);
 }
 
 export const more = (count, thing, advice = "") => count > ROWS_MAX && h("p.remark", `And ${counted(count - ROWS_MAX, `more ${thing}`)}. ${advice}`);

@@ -4,22 +4,23 @@ import { json } from "./connection.js";
 import { actionButton, area, checkedPairs, input, pairs, select } from "./dialog.js";
 import { diff } from "./diff.js";
 import { card, h, href, link, patch, remark } from "./dom.js";
-import { fromText, indented, whole } from "./entries.js";
+import { jsonMistake } from "./json-syntax.js";
 import { listCard, loaded, poll } from "./loaded.js";
 import { ROWS_MAX } from "./parts.js";
 import { command, quoted } from "./shell.js";
+import { highlighted, indented } from "./values.js";
 
 const FORMATS = ["AVRO", "PROTOBUF", "JSON"];
 
 const versionsOf = (subject) => `subjects/${encodeURIComponent(subject)}/versions`;
 const versionLink = ({ subject, version }) => h("a", { href: href("schemas", subject, { version }) }, `${subject}, version ${version}`);
 const formatOf = (schema) => schema.schemaType ?? "AVRO";
-const textOf = ({ schema }) => [indented(schema, (_, token) => token)].flat().join("");
+const textOf = ({ schema }) => indented(schema);
 const referencesOf = ({ references = [] }) => references.map(({ name, subject, version }) => `${name}=${subject}:${version}`).join("\n");
 const changes = (...schemas) => diff(...schemas.map((schema) => `${textOf(schema)}\n${referencesOf(schema)}`.trim()));
 
 const source = (schema) => [
-  h("pre.code", { tabindex: 0 }, whole(fromText(schema.schema))),
+  h("pre.code", { tabindex: 0 }, highlighted(schema.schema)),
   schema.references?.length > 0 && remark("References:", schema.references.map(versionLink)),
 ];
 
@@ -73,6 +74,8 @@ function subjectView(subject, parameters) {
 function register(start = {}) {
   /** The one that the preview showed. The node refuses it if another schema has taken it. */
   let version;
+  /** A space at the end would begin a second subject, with nothing to be compatible with. An existing subject keeps its name. */
+  const subjectOf = ({ subject }) => (subject === start.subject ? subject : subject.trim());
   function request({ schema, format, references }) {
     const reference = ([name, target]) => {
       const [, subject, version] = target.match(/^(.+):(\d+)$/s) ?? [];
@@ -91,25 +94,31 @@ function register(start = {}) {
       area("Schema", "schema", start.schema && textOf(start), { required: true, rows: 12 }),
       area("References, one per line", "references", referencesOf(start), { rows: 1, placeholder: "NAME=SUBJECT:VERSION" }),
     ],
-    equivalent({ subject, schema, format, references }) {
+    equivalent(values) {
+      const { schema, format, references } = values;
       const options = [["format", format.toLowerCase()], ...pairs(references).map((pair) => ["reference", pair.join("=")])];
-      return `printf %s ${quoted(schema)} | ${command("schema register", [subject], ...options)}`;
+      return `printf %s ${quoted(schema)} | ${command("schema register", [subjectOf(values)], ...options)}`;
     },
     async preview(values) {
-      const checked = await json(`compatibility/${versionsOf(values.subject)}?verbose=true`, JSON.stringify(request(values)));
+      const subject = subjectOf(values);
+      if (!subject) throw new Error("Enter a subject.");
+      const mistake = values.format !== "PROTOBUF" && jsonMistake(values.schema, values.format === "AVRO");
+      if (mistake) throw new Error(`The schema must be JSON. ${mistake}`);
+      const checked = await json(`compatibility/${versionsOf(subject)}?verbose=true`, JSON.stringify(request(values)));
       if (!checked.is_compatible) throw new Error(["The schema cannot be registered:", ...checked.messages].join("\n"));
       const unlessAbsent = (path, body) => json(path, body).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
-      const [numbers, latest] = [await unlessAbsent(`${versionsOf(values.subject)}?deleted=true`), await unlessAbsent(`${versionsOf(values.subject)}/latest`)];
-      const same = await unlessAbsent(`subjects/${encodeURIComponent(values.subject)}`, JSON.stringify(request(values)));
+      const [numbers, latest] = [await unlessAbsent(`${versionsOf(subject)}?deleted=true`), await unlessAbsent(`${versionsOf(subject)}/latest`)];
+      const same = await unlessAbsent(`subjects/${encodeURIComponent(subject)}`, JSON.stringify(request(values)));
       version = same?.version ?? (numbers?.at(-1) ?? 0) + 1;
       if (same) return h("p", `The schema is already version ${version}. Registering it changes nothing.`);
       return [h("p", `The schema is valid${latest ? " and compatible" : ""}, and becomes version ${version}.`), latest && changes(latest, request(values))];
     },
     async run(values) {
+      const subject = subjectOf(values);
       // Another version may have come first, so a refusal calls for a new preview.
       const outdated = (error) => Promise.reject(error.status === 422 ? Object.assign(error, { status: 409 }) : error);
-      const { id } = await json(versionsOf(values.subject), JSON.stringify({ ...request(values), version })).catch(outdated);
-      return [`Registered with id ${id} in `, link("schemas", values.subject), "."];
+      const { id } = await json(versionsOf(subject), JSON.stringify({ ...request(values), version })).catch(outdated);
+      return [`Registered with id ${id} in `, link("schemas", subject), "."];
     },
   };
 }

@@ -3,7 +3,7 @@
 import { appendRecord, changeSetting } from "./actions.js";
 import { actionButton, openAction } from "./dialog.js";
 import { card, counted, h, href, number, patch, size, table } from "./dom.js";
-import { cells, lagsTable, more, nodeName, retention, ROWS_MAX, shares, tile, troubles } from "./parts.js";
+import { cells, incompleteGroups, isCurrent, lagsTable, more, nodeName, retention, ROWS_MAX, shares, tile, troubles } from "./parts.js";
 import { recordsCard } from "./records.js";
 import { settingsCard } from "./settings.js";
 
@@ -17,15 +17,19 @@ export function topicView(name, parameters) {
     const topic = look.topics.find((topic) => topic.name === name);
     const lags = look.lags.filter((lag) => lag.topic === name);
     patch(figures, topic ? tiles(topic) : []);
-    patch(below, lags.length > 0 && card("Consumer groups", null, lagsTable(lags)), topic && partitionsCard(topic, look));
+    const groups = [lags.length > 0 && lagsTable(lags, look), incompleteGroups(look)];
+    patch(below, groups.some(Boolean) && card("Consumer groups", null, groups), topic && partitionsCard(topic, look));
     settings.element.hidden = !topic;
     if (topic) settings.refresh();
     if (topic) records.checkTransactions();
     if (look.may.read === false) records.forbid();
-    records.hear();
+    records.noteTopic(topic?.id);
+    records.noteCurrent(isCurrent(look));
   }
 
-  return { title: name, elements: [heading, figures, records.element, below, settings.element], query: records.query, show, hear: records.hear };
+  const lose = () => records.noteCurrent(false);
+
+  return { title: name, elements: [heading, figures, records.element, below, settings.element], query: records.query, show, hear: records.hear, lose };
 }
 
 const tiles = (topic) => [
