@@ -38,7 +38,7 @@ impl Browser {
         text
     }
 
-    fn run_equivalent(&mut self, cluster: &Cluster) {
+    pub fn run_equivalent(&mut self, cluster: &Cluster) {
         self.expect_of_equivalent(cluster, 0);
     }
 
@@ -196,20 +196,15 @@ async fn queues_keys_and_transactions_are_shown_and_destructive_actions_ask_firs
     browser.fill(&[("key", &key), ("value", "first")]);
     browser.step("Create", &["Saved at", "1 key."]);
     browser.activate("Close");
-    for (old, is_overtaken) in [("first", true), ("theirs", false)] {
-        browser.shows(&[old]);
-        browser.value("document.querySelector('summary').click()");
-        browser.activate("Edit");
-        browser.fill(&[("value", "-ours\n")]);
-        browser.step("Preview", &[&format!("- {old}"), "+ -ours"]);
-        if is_overtaken {
-            expect(&cluster.balsa(&["kv", "put", &key, "theirs", "--lease", "1h"]), 0, &[]);
-            browser.step("Overwrite", &["has changed"]);
-            browser.expect_of_equivalent(&cluster, 4);
-            browser.activate("Cancel");
-            browser.activate("Show");
-        }
-    }
+    browser.shows(&["first"]);
+    browser.value("document.querySelector('summary').click()");
+    browser.activate("Edit");
+    browser.fill(&[("value", "-ours\n")]);
+    browser.step("Preview", &["- first", "+ -ours"]);
+    expect(&cluster.balsa(&["kv", "put", &key, "theirs", "--lease", "1h"]), 0, &[]);
+    browser.expect_of_equivalent(&cluster, 4);
+    browser.step("Overwrite", &["has changed"]);
+    browser.step("Preview", &["- theirs", "+ -ours"]);
     browser.step("Overwrite", &["Saved at", "--lease"]);
     assert_eq!(printed(&cluster.balsa(&["kv", "get", &key])).trim(), "-ours");
     browser.activate("Close");
@@ -218,6 +213,7 @@ async fn queues_keys_and_transactions_are_shown_and_destructive_actions_ask_firs
     browser.fill(&[("key", "=pasted"), ("value", value)]);
     browser.run_equivalent(&cluster);
     assert_eq!(ask(&cluster, &["kv", "get", "=pasted"])[0]["value"], value);
+    browser.fill(&[("value", "another")]);
     browser.step("Create", &["this key exists"]);
     browser.expect_of_equivalent(&cluster, 4);
     browser.activate("Cancel");

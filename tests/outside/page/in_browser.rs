@@ -269,9 +269,9 @@ fn with_rights_on_the_page_asks_who_you_are_and_shows_what_you_may_see() {
     assert!(!text.contains("payroll") && !text.contains("auditors"), "{text}");
 
     browser.go(&format!("{page}#/keys"));
-    assert!(!browser.shows(&["permission denied", "/app/"]).contains("/hidden"));
-    browser.go(&format!("{page}#/keys?prefix=/app/"));
-    browser.shows(&["/app/k"]);
+    assert!(!browser.shows(&["/app/k", "1 key that you have permission to read"]).contains("/hidden"));
+    browser.go(&format!("{page}#/keys?prefix=/h"));
+    assert!(!browser.shows(&["0 keys", "these prefixes", "/app/"]).contains("/hidden"));
     browser.go(&format!("{page}#/topics/orders"));
     browser.shows(&["first-order"]);
     secure.administer("revoke ann read topic orders");
