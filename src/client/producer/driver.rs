@@ -154,7 +154,7 @@ impl Driver {
             Event::Throttled { link } => {
                 self.shared.throttle_notices.fetch_add(1, Ordering::Relaxed);
                 for lane in self.lanes.iter_mut().filter(|lane| lane.link == Some(link)) {
-                    lane.throttled(Instant::now(), self.shared.options.timeout);
+                    lane.restart_timeouts(Instant::now(), self.shared.options.timeout);
                 }
             }
             Event::LinkEnded { link, address, error } => self.on_link_ended(link, &address, &error),
@@ -401,6 +401,10 @@ impl Driver {
         let number = lane.queue.front().map_or(0, |first| first.number);
         if link.answered.is_some_and(|(answered, at)| answered < number && Some(at) > since) {
             lane.stalls = 0;
+            // Each retry is behind other batches again, and would wait for ever.
+            if lane.backoff.tries() == 0 && lane.queue.front().is_some_and(|first| !first.open) {
+                lane.restart_timeouts(now, self.shared.options.timeout);
+            }
             return;
         }
         lane.stalls += 1;
@@ -504,6 +508,7 @@ impl Driver {
             offset = offset.plus(done.count.into());
             delivered.add(partition, &done, Ok(receipt));
         }
+        lane.restart_timeouts(now, self.shared.options.timeout);
         self.hand_out(delivered);
     }
 

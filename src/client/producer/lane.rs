@@ -38,8 +38,8 @@ pub(super) struct Lane {
     pub(super) silent_since: Option<Instant>,
     /// How often that was too long, since the last answer.
     pub(super) stalls: u32,
-    /// When the server last reported a wait for a quota.
-    pub(super) throttled_at: Option<Instant>,
+    /// When the timeouts last restarted.
+    pub(super) restarted_at: Option<Instant>,
     pub(super) last_failure: String,
     pub(super) failed: bool,
     pub(super) dirty: bool,
@@ -92,15 +92,18 @@ impl Lane {
             count,
             charge,
             since,
-            deadline: self.throttled_at.map_or(since, |at| at.max(since)) + timeout,
+            deadline: self.restarted_at.map_or(since, |at| at.max(since)) + timeout,
             open: false,
         });
     }
 
-    /// Restarts all timeouts: a quota must slow the producer down, and not fail it or drive it to another node.
-    pub(super) fn throttled(&mut self, now: Instant, timeout: Duration) {
-        (self.throttled_at, self.silent_since, self.stalls) = (Some(now), Some(now), 0);
-        self.queue.iter_mut().for_each(|pending| pending.deadline = now + timeout);
+    /// Restarts the timeouts. A quota or a narrow link must slow the producer down, and not fail it or drive it to another
+    /// node. Only the first batch can time out, and each acknowledgement restarts the time of the next.
+    pub(super) fn restart_timeouts(&mut self, now: Instant, timeout: Duration) {
+        (self.restarted_at, self.silent_since, self.stalls) = (Some(now), Some(now), 0);
+        if let Some(first) = self.queue.front_mut() {
+            first.deadline = now + timeout;
+        }
     }
 
     /// How many batches may be unacknowledged.

@@ -56,7 +56,8 @@ pub struct ProducerOptions {
     pub in_flight_batches: usize,
     /// Sessions.
     pub session: SessionChoice,
-    /// A batch that is not acknowledged after so long fails. The time restarts while the server reports a wait for a quota.
+    /// A batch that is not acknowledged after so long fails. The time restarts while the server reports a wait for a quota,
+    /// or acknowledges the batches ahead of it.
     ///
     /// Until a producer has opened its first session, an outage fails it sooner, like a single call of its client.
     pub timeout: Duration,

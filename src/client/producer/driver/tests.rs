@@ -593,3 +593,19 @@ async fn records_wait_out_an_outage_for_their_session_until_their_timeout() {
         assert_eq!(tasks() > before, !fails, "it asks for the session again");
     }
 }
+
+#[tokio::test]
+async fn a_batch_does_not_time_out_while_those_ahead_of_it_are_acknowledged() {
+    for is_retry in [false, true] {
+        let mut bench = Bench::new(SessionChoice::Anonymous);
+        bench.send(0, 2);
+        let sent = bench.send(1, 1);
+        bench.driver.lanes[0].queue[1].deadline = sent;
+        let behind = &mut bench.driver.lanes[1];
+        (behind.queue[0].deadline, behind.queue[0].open, behind.silent_since) = (sent, is_retry, Some(sent - STALL));
+        bench.answer(0, 0, receipt(0, 1, ""));
+        bench.driver.look_for_silence(1, sent);
+        let has_restarted = [0, 1].map(|partition| bench.driver.lanes[partition].queue[0].deadline > sent);
+        assert_eq!(has_restarted, [true, !is_retry]);
+    }
+}
