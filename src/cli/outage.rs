@@ -69,10 +69,10 @@ async fn own_view(common: &Common, nodes_only: bool) -> Option<ClusterStatus> {
 
 /// The address of another node that reaches a majority, if the one that answered does not.
 async fn node_with_majority(common: &Common, status: &ClusterStatus) -> Option<String> {
-    let others = status.nodes.iter().filter(|node| is_in_minority(status) && node.state == NodeState::Down);
+    let others = status.nodes.iter().filter(|node| status.is_in_minority && node.state == NodeState::Down);
     let answers = join_all(others.filter(|node| !node.address.is_empty()).map(async |node| {
         let theirs = own_view(&Common { servers: vec![node.address.clone()], ..common.clone() }, true).await?;
-        let is_serving = theirs.cluster_id == status.cluster_id && !is_in_minority(&theirs);
+        let is_serving = theirs.cluster_id == status.cluster_id && !theirs.is_in_minority;
         is_serving.then(|| node.address.clone())
     }));
     answers.await.into_iter().flatten().next()
@@ -82,14 +82,10 @@ fn down(status: &ClusterStatus) -> Vec<NodeId> {
     status.nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| node.id).collect()
 }
 
-fn is_in_minority(status: &ClusterStatus) -> bool {
-    down(status).len() * 2 >= status.nodes.len().max(1)
-}
-
 fn lost_majority(status: &ClusterStatus) -> Option<String> {
     let down = down(status);
     let cause = format!("no majority: node {} cannot reach {}", status.answered_by, nodes_text(&down));
-    if is_in_minority(status) {
+    if status.is_in_minority {
         return Some(format!("{cause}, and may be the one that is cut off"));
     }
     let is_lost = |nodes: &[NodeId]| nodes.iter().filter(|node| down.contains(node)).count() * 2 >= nodes.len().max(1);

@@ -45,7 +45,7 @@ pub(super) async fn run(common: &Common, args: StatusArgs) -> Result<(), Failure
         let mut out = common.out();
         print(&mut out, &report, usize::MAX)?;
         out.flush()?;
-        let problems = problems(&report.status);
+        let problems = &report.status.problems;
         if args.check && !problems.is_empty() {
             return Err(Failure::not_well(format!("not all is well: {}", problems.join("; "))));
         }
@@ -127,7 +127,7 @@ fn draw(Report { status, notes, details, keys, tolerance, zones }: &Report, rows
         level(status),
         status.answered_by,
     )];
-    let problems = problems(status);
+    let problems = &status.problems;
     if problems.is_empty() {
         lines.push("all is well".to_string());
     }
@@ -162,18 +162,6 @@ fn tolerance_text(tolerance: &wire::FailureTolerance) -> String {
 fn tolerance_json(tolerance: &wire::FailureTolerance) -> Value {
     let limits = tolerance.limits.iter().map(|it| json!({"kind": it.kind, "text": it.text, "topics": it.topics}));
     json!({"node_failures": tolerance.node_failures, "limits": Vec::from_iter(limits)})
-}
-
-/// What is wrong, in words: as the node says, or else as can be seen from here. Empty when all is well.
-fn problems(status: &ClusterStatus) -> Vec<String> {
-    let mut problems: Vec<String> = status.problems.clone();
-    if problems.is_empty() {
-        let down = status.nodes.iter().filter(|node| node.state == NodeState::Down);
-        problems.extend(down.map(|node| format!("node {} at {} is down", node.id, node.address)));
-        let headless = status.partitions.iter().filter(|partition| partition.leader.is_none());
-        problems.extend(headless.map(|partition| format!("{}/{} has no leader", partition.topic, partition.partition)));
-    }
-    problems
 }
 
 fn nodes_table(status: &ClusterStatus, zones: &BTreeMap<u32, String>) -> Table {
@@ -236,7 +224,7 @@ fn lag_text(partition: &PartitionStatus) -> String {
 struct StatusJson<'a> {
     nodes: Vec<NodeJson<'a>>,
     partitions: Vec<PartitionJson<'a>>,
-    problems: Vec<String>,
+    problems: &'a [String],
     problem_details: Vec<Value>,
     notes: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -304,15 +292,8 @@ fn status_json(Report { status, notes, details, keys, tolerance, zones }: &Repor
     StatusJson {
         nodes: nodes.collect(),
         partitions: partitions.collect(),
-        problems: problems(status),
-        problem_details: match details.is_empty() {
-            // The node reports none, so these are the ones that this command found.
-            true => problems(status)
-                .iter()
-                .map(|text| json!({"kind": "other", "severity": "warning", "text": text}))
-                .collect(),
-            false => details.iter().map(problem_json).collect(),
-        },
+        problems: &status.problems,
+        problem_details: details.iter().map(problem_json).collect(),
         notes,
         keys: keys.map(kv::usage_json),
         tolerance: tolerance.as_ref().map(tolerance_json),

@@ -114,6 +114,9 @@ pub struct ClusterStatus {
     /// The pairs of running nodes whose link is cut.
     #[doc(hidden)]
     pub cut_links: Vec<[NodeId; 2]>,
+    /// The node that answered reaches no majority.
+    #[doc(hidden)]
+    pub is_in_minority: bool,
 }
 
 impl ClusterStatus {
@@ -134,6 +137,7 @@ impl ClusterStatus {
             problems: Vec::new(),
             answered_by,
             cut_links: Vec::new(),
+            is_in_minority: false,
         }
     }
 }
@@ -237,6 +241,7 @@ impl From<wire::StatusResponse> for ClusterStatus {
         let cuts = status.problem_details.iter().filter(|problem| problem.kind == "link_cut");
         ClusterStatus {
             cut_links: cuts.filter_map(|cut| Some([cut.node?, cut.peer?].map(NodeId))).collect(),
+            is_in_minority: status.problem_details.iter().any(|problem| problem.kind == "node_in_minority"),
             cluster_id: status.cluster_id,
             nodes: status.nodes.into_iter().map(NodeStatus::from).collect(),
             partitions: status.partitions.into_iter().map(PartitionStatus::from).collect(),

@@ -42,6 +42,26 @@ fn with_two_cut_links_among_four_nodes_each_serves_everything_and_none_counts_as
 }
 
 #[test]
+#[ignore = "waits for links to count as cut; run: cargo test --test nodes -- --ignored cut_links::"]
+fn a_cut_link_gets_another_relay_whichever_one_is_lost() {
+    let (_admission, scratch) = (admit(4), Scratch::new("lost-relay"));
+    let up = Up::temporary(&scratch, "--nodes 4");
+    up.run("topic create single --replication 1");
+    up.run("partition move single --partition 0 --to 2");
+    up.run("fault cut 1 2");
+    let append = format!("append single x --timeout 2s --servers {}", up.addresses()[0]);
+    for (fault, relay) in [("kill", 3), ("freeze", 4)] {
+        up.run(&format!("fault {fault} {relay} --no-wait"));
+        wait_for("node 1 to miss the relay, and reach node 2", || {
+            let status = json_lines(&up.balsa(&format!("status -o json --servers {}", up.addresses()[0]))).pop()?;
+            (status["nodes"][relay - 1]["state"] == "down" && status["nodes"][1]["state"] == "up").then_some(())
+        });
+        wait_for("an append", || up.balsa(&append).status.success().then_some(()));
+        up.run(&format!("fault restore {relay}"));
+    }
+}
+
+#[test]
 fn following_the_leaders_continues_on_another_node_when_the_first_is_isolated() {
     let (_admission, scratch) = (admit(3), Scratch::new("follow-isolated"));
     let up = Up::temporary(&scratch, "");

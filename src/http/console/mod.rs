@@ -23,6 +23,7 @@ use axum::response::{IntoResponse, Response};
 use axum::Extension;
 use balsa_common::access::{Kind, Operation};
 use balsa_server::arrival::Arrival;
+use balsa_server::rpc::elements::check_json;
 use balsa_server::service::Service;
 use balsa_server::service::Traffic;
 use balsa_state::catalog::{why_ignored, GROUP_SETTINGS, TOPIC_SETTINGS};
@@ -73,6 +74,7 @@ async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut b
                 shared.origins.permit_page_change()?;
             }
             let body = receive(&service, Traffic::Coordination, &mut body, BODY_BYTES_MAX).await?;
+            check_json(&body.bytes)?;
             let state = query.text("state");
             let _turn = OptionFuture::from(state.as_ref().map(|_| shared.confirming.lock())).await;
             if let Some(state) = state {

@@ -18,7 +18,7 @@ const SORTED_LIVE_MAX = 100_000;
 const idOf = (row) => (row.folder ? `${row.folder} has ${row.keys}` : `${row.key} at ${row.mod_revision}`);
 
 export function keysView(_, parameters) {
-  const [list, state, folders, foot, quota] = [h("div.entries"), h("span.dim"), h("div", path(parameters)), h("div"), h("div")];
+  const [list, state, folders, foot, quota] = [h("div.entries"), h("span.dim"), h("div", path(parameters)), h("div", remark("Loading…")), h("div")];
   const { prefix = "", from, order, revision } = parameters;
   const locks = locksCard(prefix);
   const form = controls({

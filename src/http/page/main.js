@@ -112,8 +112,9 @@ function judge() {
   const aside = `${up} of ${counted(nodes.length, "node")} up${isWhole ? "" : ". Your permissions limit this view"}`;
   const noted = notes.map((note) => [h("span.dim", "note"), sentence(note)]);
   if (look.stale_ms != null) {
-    // Its other problems may all follow from its own isolation.
-    const own = lines.filter((_, place) => problems[place].kind !== "node_in_minority");
+    // The problems that may follow from its own isolation all have the same advice.
+    const { advice } = problems.find((problem) => problem.kind === "node_in_minority");
+    const own = lines.filter((_, place) => problems[place].advice !== advice);
     const reached = `It reaches ${up} of ${counted(nodes.length, "node")}, including itself. Figures are from ${clock(look.time_ms - look.stale_ms)} UTC or earlier`;
     tell("grave", `Node ${look.node} has no majority, and may be the one that is cut off`, reached, [...otherPages(), ...own, ...noted]);
   } else if (unled) tell("grave", `No leader for ${counted(unled, "partition")}`, aside, [...lines, ...noted]);

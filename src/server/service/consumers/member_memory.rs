@@ -27,7 +27,7 @@ pub(super) fn reserved_copies(budget: &Budget, named: NamedBytes) -> Result<Name
     let account = Account::default();
     let mut copies = Vec::with_capacity(named.len());
     for (name, bytes) in named {
-        let _reservation = budget.try_take(&account, name.len() + bytes.len()).ok_or(GroupError::TooLarge)?;
+        let _reservation = budget.take_now(&account, name.len() + bytes.len()).map_err(|_| GroupError::TooLarge)?;
         copies.push((name, Bytes::from_owner(ReservedCopy { bytes: bytes.to_vec(), _reservation })));
     }
     Ok(copies)

@@ -22,6 +22,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
+/// Further consumers join at once, as in older versions of the protocol. Members count against a budget, and unused ids do not.
+const EXPECTED_MAX: usize = 1_000;
+
 /// What a consumer brings when it joins.
 #[derive(Clone, Debug, Default)]
 pub struct JoinRequest {
@@ -321,11 +324,12 @@ impl Rebalance {
             return Err(GroupError::OtherProtocol);
         }
         let known = self.instance(&request.instance);
+        let is_given_id_first = request.can_wait && self.expected.len() < EXPECTED_MAX;
         let id = match known {
             Some(known) if request.member.is_empty() => return Ok((known, new_id)),
             Some(known) if known != request.member => return Err(GroupError::Replaced),
             Some(known) => known,
-            None if request.member.is_empty() && request.instance.is_empty() && request.can_wait => {
+            None if request.member.is_empty() && request.instance.is_empty() && is_given_id_first => {
                 self.expected.insert(new_id.clone(), now + u64::from(request.session_ms));
                 return Err(GroupError::NeedsId(new_id));
             }

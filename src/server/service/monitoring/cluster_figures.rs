@@ -106,8 +106,9 @@ impl Replicas {
 
     /// The replicas that did not answer may have gone on without the others.
     fn lacks_majority(&self, group: GroupId, catalog: &Catalog) -> bool {
-        let voters = catalog.partition(group).map_or(0, |partition| partition.members.voters.len());
-        self.metrics.get(&group).map_or(0, Vec::len) <= voters / 2
+        let Some(voters) = catalog.partition(group).map(|partition| &partition.members.voters) else { return true };
+        let has_answered = |node| self.metrics.get(&group).into_iter().flatten().any(|it| it.id.node() == node);
+        voters.iter().filter(|voter| has_answered(voter.node())).count() <= voters.len() / 2
     }
 
     fn records_of(&self, replica: &ReplicaMetrics) -> u64 {

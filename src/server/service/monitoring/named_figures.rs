@@ -135,7 +135,9 @@ impl Monitoring<'_> {
     /// All lags, regardless of the caller's permissions; `None` unless this node is the group coordinator.
     async fn coordinated_lags(self) -> Option<Vec<ConsumerLag>> {
         self.router.leadership(self.router.catalog().internal_group(TopicKind::Consumers)?)?;
-        self.all_lags().await
+        let mut lags = self.all_lags().await?;
+        lags.retain(|lag| !self.service.queues().is_requeue_progress(&lag.group));
+        Some(lags)
     }
 }
 

@@ -97,7 +97,11 @@ impl RecentEvents {
         let down = catalog.nodes().filter(|node| !up.contains(&node.id));
         self.outages = down.map(|node| (node.id, *was_down.get(&node.id).unwrap_or(&outage))).collect();
         let new_leader = leader.filter(|new| self.catalog_leader.replace(*new).is_some_and(|old| old != *new));
-        let Some(before) = before.filter(|before| before.cluster().is_some()) else { return 0 };
+        let Some(before) = before.filter(|before| before.cluster().is_some()) else {
+            let never_led = catalog.partitions().filter(|partition| partition.leader.is_none());
+            self.new_partitions.extend(never_led.map(|partition| (partition.group, Instant::now())));
+            return 0;
+        };
 
         let mut changes = Changes::new();
         self.new_partitions.retain(|_, since| since.elapsed() < FIRST_ELECTION_TIMEOUT);

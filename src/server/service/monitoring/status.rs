@@ -29,10 +29,10 @@ use tokio::time::{timeout, timeout_at, Instant};
 
 /// How long the other nodes may take to add what they see to a status.
 const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
-/// A majority whose disks hang confirms no catalog, but does not fail at once either.
-const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
+/// A majority whose disks hang confirms no catalog, but does not fail at once either. A client asks again after a second.
+const CATALOG_TIMEOUT: Duration = Duration::from_millis(800);
 /// A status is needed most when something hangs, so no wait for another node lasts beyond this time from its start.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(1_600);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Partitions that are looked at before others have a turn: appends would wait for all of a thousand.
 const PARTITIONS_PER_TURN: usize = 128;
 
@@ -106,9 +106,9 @@ impl<'a> Monitoring<'a> {
         };
         let (others, gathered) = futures::future::join(join_all(asked), gathered).await;
         reported.extend(gathered);
-        let mut reached_by_others = BTreeSet::new();
+        let (mut of_others, mut reached_by_others) = (Vec::new(), BTreeSet::new());
         for other in others.into_iter().flatten().flatten() {
-            reported.extend(other.problems.into_iter().filter(|problem| problem.kind.definition().is_local));
+            of_others.extend(other.problems.into_iter().filter(|problem| problem.kind.definition().is_local));
             reached_by_others.extend(other.status.nodes.iter().filter(|it| it.state == NodeState::Up).map(|it| it.id));
             merge(&mut nodes, &mut partitions, other.status);
         }
@@ -116,8 +116,13 @@ impl<'a> Monitoring<'a> {
             nodes.iter_mut().filter(|node| node.id == leader.node).for_each(|node| node.leads += 1);
         }
         let unreached = self.unreached(catalog, &nodes, &reached_by_others);
-        let problems =
+        let mut problems =
             listed([self.cluster_problems(catalog, unreached, &partitions, &driver.full), reported].concat());
+        for problem in of_others {
+            if !problems.contains(&problem) {
+                problems.push(problem);
+            }
+        }
         let cluster_id = catalog.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
         let status = ClusterStatus::new(cluster_id, nodes, partitions, catalog.revision(), self.service.node());
         StatusReport { status, problems }

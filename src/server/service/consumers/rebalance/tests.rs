@@ -265,3 +265,12 @@ fn a_leader_is_told_only_of_members_whose_wishes_are_known() {
         assert!(joined.members.iter().all(|member| member.metadata == "topics"));
     }
 }
+
+#[test]
+fn ids_that_nobody_uses_do_not_pile_up() {
+    let (mut story, ..) = Story::with_two();
+    for _ in 0..EXPECTED_MAX + 5 {
+        drop(story.join_as(JoinRequest { can_wait: true, ..request("", "range") }));
+    }
+    assert_eq!((story.group.expected.len(), story.group.members.len()), (EXPECTED_MAX, 2 + 5));
+}

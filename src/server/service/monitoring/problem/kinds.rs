@@ -307,6 +307,7 @@ kinds! {
     IndexUnusable = "index_unusable", WARNING => {
         text: "the key index of {log} answers no lookups: {detail}",
         advice: "Name the producers' partitioner with `balsa topic alter --index`, or remove the index with --no-index.",
+        lists_all_partitions: true,
     }
     IndexBehind = "index_behind", WARNING.local() => {
         text: "the key index of {log} does not keep up on node {node}: {detail}",

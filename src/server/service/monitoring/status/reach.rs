@@ -31,15 +31,15 @@ impl Monitoring<'_> {
         let down = statuses.iter().filter(|node| node.state == NodeState::Down).map(|node| node.id);
         let minority = self.minority(catalog, down.clone().collect());
         let nodes = Vec::from_iter(down.filter(|node| !health.is_cut(here, *node)));
-        let are_reached = nodes.iter().all(|node| reached_by_others.contains(node));
+        let are_reached = !nodes.is_empty() && nodes.iter().all(|node| reached_by_others.contains(node));
         Unreached { may_be_running: minority.is_some() || are_reached, minority, nodes }
     }
 
     /// The majority is that of the cluster metadata's voters. The age counts from the outage that ended it.
     fn minority(self, catalog: &Catalog, down: Vec<NodeId>) -> Option<Problem> {
-        let (voters, now) = (catalog.catalog_group().members.nodes(), self.service.clock().now());
-        let missing = voters.iter().filter(|voter| down.contains(voter));
-        let mut starts = Vec::from_iter(missing.map(|voter| self.outage_of(*voter).map_or(now, |it| it.since)));
+        let (voters, now) = (&catalog.catalog_group().members.voters, self.service.clock().now());
+        let missing = voters.iter().map(|voter| voter.node()).filter(|node| down.contains(node));
+        let mut starts = Vec::from_iter(missing.map(|node| self.outage_of(node).map_or(now, |it| it.since)));
         starts.sort();
         let since = starts.get(voters.len().checked_sub(1)? / 2)?;
         let age_ms = Some(now.0.saturating_sub(since.0));

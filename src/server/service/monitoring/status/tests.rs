@@ -486,3 +486,17 @@ async fn a_status_waits_neither_for_a_catalog_nor_for_nodes_that_hang() {
     let report = node.service.monitoring().status(Scope::Newest, false, |_| std::future::pending()).await;
     assert_eq!((report.status.nodes.len(), began.elapsed() < Duration::from_secs(2)), (3, true));
 }
+
+#[tokio::test]
+async fn only_the_voters_of_the_cluster_metadata_decide_whether_a_node_is_in_a_minority() {
+    for (reached, is_in_minority) in [(2, false), (4, true)] {
+        let node = ServingNode::among(4).await;
+        node.place(GroupId::CATALOG, &[1, 2, 3]);
+        let (voters, learners) = (Vec::from([1, 2, 3].map(|it| replica(it, 1))), vec![replica(4, 1)]);
+        let members = Members { index: LogIndex(5), voters, learners, ..Members::default() };
+        node.change(CatalogCommand::ReportMembers { group: GroupId::CATALOG, members, as_of: node.catalog().as_of() });
+        assert_eq!(node.catalog().catalog_group().members.voters.len(), 3);
+        node.reach(&[reached]);
+        assert_eq!(of_kind(&node, NodeInMinority).await.len(), usize::from(is_in_minority));
+    }
+}
