@@ -25,7 +25,7 @@ use futures::future::{join_all, OptionFuture};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
-use tokio::time::{timeout, timeout_at, Instant};
+use tokio::time::{timeout, Instant};
 
 /// How long the other nodes may take to add what they see to a status.
 const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -131,7 +131,8 @@ impl<'a> Monitoring<'a> {
     /// The problems that take a walk over all partitions or further requests. Only the node that merges looks for them.
     async fn gathered_problems(self, catalog: &Catalog, scope: Scope, deadline: Instant) -> Vec<Problem> {
         let of_zones = zones::problems(catalog).await;
-        let of_placement = timeout_at(deadline, self.service.nodes().unplaceable(catalog));
+        let of_placement =
+            timeout(deadline.saturating_duration_since(Instant::now()), self.service.nodes().unplaceable(catalog));
         let of_schemas = async {
             #[cfg(not(madsim))]
             return self.service.schemas().problem().await;
