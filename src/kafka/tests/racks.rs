@@ -101,6 +101,16 @@ async fn the_leader_redirects_only_to_a_follower_that_can_serve_the_fetch() {
 }
 
 #[tokio::test]
+async fn no_response_points_to_a_node_that_the_consumer_has_no_address_for() {
+    let (node, group, mut client) = leader().await;
+    node.service.taken_addresses().insert("127.0.0.2:1".into());
+    assert!(client.ask(metadata(&["t"])).await.brokers.iter().all(|broker| broker.node_id != 2));
+    assert_eq!(read_from(&mut client, "z2", 1, 2).await, Served(vec![2]));
+    node.driver().group(group).step_down(Some(replica(2, 0)));
+    assert_eq!(read_from(&mut client, "z3", 2, 0).await, Refused(NOT_LEADER_OR_FOLLOWER, -1));
+}
+
+#[tokio::test]
 async fn a_consumer_that_returns_without_progress_stays_on_the_leader_for_a_while() {
     let ((node, _, _), routes, start) = (leader().await, ReadRoutes::default(), Instant::now());
     for (second, offset, expected) in [(0, 0, true), (0, 2, true), (30, 2, false), (34, 3, false), (35, 3, true)] {

@@ -86,7 +86,7 @@ impl Reads<'_> {
         }
         routes.lock().insert(group, Route::OnLeaderUntil(now + REDIRECT_BACKOFF));
         let mut nodes = position.target.partition.nodes();
-        nodes.retain(|node| self.service.nodes().rack_of(*node).as_deref() == Some(zone));
+        nodes.retain(|node| self.service.nodes().rack_of(*node).as_deref() == Some(zone) && self.is_listed(*node));
         // A leader gives way if it cannot reach the archive, but a follower would keep failing.
         let is_archived = self.router.is_remote(group, position.offset);
         if nodes.is_empty() || is_archived || before == Some(Route::RedirectedAt(position.offset)) {
@@ -102,7 +102,7 @@ impl Reads<'_> {
         Some((node, found))
     }
 
-    /// The other node that leads the partition, if its term is `epoch`.
+    /// The other node that leads the partition, if its term is `epoch` and the caller has its address.
     #[must_use]
     pub fn other_leader_in(self, target: &Target, epoch: Term) -> Option<NodeId> {
         let (node, term) = match self.router.leader(target.group()) {
@@ -111,6 +111,11 @@ impl Reads<'_> {
             // This node may be the only one that has lost the leader.
             Leader::Nobody => self.router.catalog().leader(target.group()).map(|it| (it.node, it.term))?,
         };
-        (term == epoch && node != self.service.node()).then_some(node)
+        (term == epoch && node != self.service.node() && self.is_listed(node)).then_some(node)
+    }
+
+    /// A node that lacks the caller's listener is missing from its list of brokers.
+    fn is_listed(self, node: NodeId) -> bool {
+        !self.service.client_address(node).is_empty()
     }
 }
