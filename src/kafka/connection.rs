@@ -8,6 +8,7 @@
 //!
 //! A request is read once memory is reserved for it; very large ones are streamed (`parts`). `memory` counts what it takes
 //! beyond its size. A malformed request closes only its own connection. `patience` limits how long a Produce waits.
+//! `gone` says what still happens after the client has closed the connection.
 
 use super::apis::{self, Api};
 use super::client_side::Asked;
@@ -25,8 +26,8 @@ use super::retries::{FirstBatches, Retries};
 use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
 use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Term};
-use balsa_common::injected;
 use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
+use balsa_common::{injected, watch};
 use balsa_server::arrival::Arrival;
 use balsa_server::budget::{Account, Awaited, OpenCall, SMALL_CLAIM_BYTES};
 use balsa_server::service::{CatalogRead, QuotaShare, ReadRoutes, Reservation, Service, ServiceError, Traffic};
@@ -77,6 +78,7 @@ pub struct Header {
 pub(super) struct Caller {
     pub host: String,
     account: Account,
+    pub is_gone: watch::Sender<bool>,
     /// For each partition that the last Fetch left out, how many in a row have done so.
     pub left_out: Mutex<BTreeMap<GroupId, u32>>,
     /// The connections on which its requests are forwarded.
@@ -208,23 +210,31 @@ impl Kafka {
         let handlers = &handlers;
         let mut inbox = Inbox::new(AsyncReadExt::chain(&begun[..], incoming), handlers.service.clone());
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
+        let mut read = io::Result::Ok(());
         let reading = async {
-            while let Some(len) = inbox.next_len().await? {
-                // As in Kafka: its clients know what it means that a connection ends here.
-                handlers.service.access().admit(Kind::Cluster).map_err(to_io)?;
-                handlers.require_login(&mut inbox, len).await?;
-                let Some(answer) = handlers.take_request(&mut inbox, len, caller).await? else { break };
-                if inbox.during(answers.send(answer)).await.is_err() {
-                    break;
+            read = async {
+                while let Some(len) = inbox.next_len().await? {
+                    // As in Kafka: its clients know what it means that a connection ends here.
+                    handlers.service.access().admit(Kind::Cluster).map_err(to_io)?;
+                    handlers.require_login(&mut inbox, len).await?;
+                    let Some(answer) = handlers.take_request(&mut inbox, len, caller).await? else { break };
+                    if inbox.during(answers.send(answer)).await.is_err() {
+                        break;
+                    }
                 }
+                io::Result::Ok(())
             }
-            io::Result::Ok(())
+            .await;
+            caller.mark_gone();
+            // `writing` ends once it has run the requests that were read.
+            drop(answers);
+            std::future::pending::<()>().await;
         };
         let writing = async {
-            while let Some(answer) = flush_while_waiting(&mut outgoing, answers_end.recv()).await? {
-                let answer = flush_while_waiting(&mut outgoing, answer).await?;
+            while let Some(answer) = caller.flush_during(&mut outgoing, answers_end.recv()).await {
+                let answer = caller.flush_during(&mut outgoing, answer).await;
                 if answer.is_err() {
-                    outgoing.flush().await?;
+                    caller.send(outgoing.flush()).await;
                 }
                 let answer = match answer {
                     Err(End::Overtaken | End::Isolated | End::ResponseLost) => break,
@@ -236,21 +246,21 @@ impl Kafka {
                         rooms.push(handlers.service.budgets().key_responses.charge(&caller.account, bytes));
                     }
                     caller.responding(&handlers.service);
-                    write_unflushed(&mut outgoing, parts).await?;
+                    caller.send(write_unflushed(&mut outgoing, parts)).await;
                     drop(rooms);
                 }
             }
             io::Result::Ok(())
         };
-        // Pending responses are dropped when the client disconnects. Submitted batches still proceed.
         tokio::select! {
             biased;
-            ended = writing => ended,
-            ended = reading => ended,
-            () = std::future::poll_fn(|context| caller.account.poll_closed(context)) => Ok(()),
-            () = handlers.not_renewed() => Ok(()),
-            () = handlers.service.stopped() => Ok(()),
+            ended = writing => ended?,
+            () = reading => {}
+            () = std::future::poll_fn(|context| caller.account.poll_closed(context)) => {}
+            () = handlers.not_renewed() => {}
+            () = handlers.service.stopped() => {}
         }
+        read
     }
 }
 
@@ -408,7 +418,7 @@ impl Header {
 }
 
 impl Handlers {
-    /// Reads and begins the next request. `None` if the client has gone while a Produce waited.
+    /// Reads and begins the next request. `None` if the client has gone while a Produce waited for its quota or memory.
     async fn take_request<'a, S: AsyncRead + Unpin>(
         &'a self,
         inbox: &mut Inbox<S>,
@@ -428,7 +438,7 @@ impl Handlers {
         let request =
             timeout(BODY_TIMEOUT, read_whole(&mut caller.account.watch(&mut *inbox, Awaited::Request), len)).await??;
         let begun = self.begin(request, caller, Some(room), patience.deadline_to_submit(inbox));
-        patience.unless_gone(inbox, begun).await.transpose().map_err(to_io)
+        inbox.during(begun).await.map(Some).map_err(to_io)
     }
 
     /// Room for so much of a request, once there is some.
@@ -492,9 +502,16 @@ impl Handlers {
             }));
         }
         Ok(Box::pin(async move {
-            let answer = match self.forwarded_answer(&header, whole, &request).await {
-                Some(answer) => Ok(Some((vec![answer], Vec::new()))),
-                None => self.answer(&header, request).await,
+            let answering = pin!(async {
+                match self.forwarded_answer(&header, whole, &request).await {
+                    Some(answer) => Ok(Some((vec![answer], Vec::new()))),
+                    None => self.answer(&header, request.clone()).await,
+                }
+            });
+            let answer: Answer = tokio::select! {
+                biased;
+                answer = answering => answer,
+                () = header.abandoned() => Ok(None),
             };
             if apis::OF_TRANSACTIONS.contains(&header.api.key) {
                 header.caller.delays.order.responding(&self.service);

@@ -163,11 +163,6 @@ impl<S: AsyncRead + Unpin> Inbox<S> {
         result
     }
 
-    /// Whether reading ahead has found the end of the connection.
-    pub fn is_gone(&self) -> bool {
-        self.end.is_some()
-    }
-
     /// Returns at the end of the connection.
     async fn read_ahead(&mut self, began: Instant) {
         sleep(READ_AHEAD_DELAY).await;

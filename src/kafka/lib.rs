@@ -18,6 +18,7 @@ mod consumers;
 mod delayed;
 pub mod errors;
 mod fetch_session;
+mod gone;
 mod inbox;
 mod leader_epochs;
 mod login;

@@ -225,8 +225,7 @@ impl Handlers {
             request(ProducePartition { index, records: Some(batch) }),
         );
         let submitted = self.produce(header, request, arriving.patience.deadline_to_submit(inbox));
-        let Some(outcome) = arriving.patience.unless_gone(inbox, submitted).await else { return Ok(None) };
-        let outcome = outcome.map_err(to_io)?;
+        let outcome = inbox.during(submitted).await.map_err(to_io)?;
         let outcome = async move {
             let outcome = outcome.await;
             drop(room);

@@ -1,7 +1,8 @@
 //! Limits the waits of a Produce request before its batches are proposed: for its quota, for memory, and for earlier requests.
 //!
 //! A client whose request times out reconnects and sends it again. Without idempotence, both copies would be appended. So a
-//! request is refused with a retriable error before its timeout, and dropped if its client has gone.
+//! request is refused with a retriable error before its timeout. It is dropped if its client goes while it waits for its quota
+//! or for memory.
 //!
 //! With `acks=0` nothing is sent again, and a client may close its connection after its last request. Such a request
 //! waits without a limit, like those of other kinds.
@@ -144,9 +145,6 @@ impl Patience {
         why: impl FnOnce() -> String,
     ) -> Option<Result<T, String>> {
         let Some(deadline) = self.deadline else { return Some(Ok(inbox.during(wait).await)) };
-        if inbox.is_gone() {
-            return None;
-        }
         if let Some(refusal) = &self.refusal {
             return Some(Err(refusal.clone()));
         }
@@ -163,17 +161,5 @@ impl Patience {
 
     pub fn deadline_to_submit<S: AsyncRead + Unpin>(&self, inbox: &Inbox<S>) -> Option<Instant> {
         self.deadline.map(|deadline| Instant::now() + deadline.saturating_sub(inbox.now()))
-    }
-
-    /// Runs a submission, which keeps its deadline itself.
-    pub async fn unless_gone<S: AsyncRead + Unpin, T>(
-        &self,
-        inbox: &mut Inbox<S>,
-        submission: impl Future<Output = T>,
-    ) -> Option<T> {
-        match self.deadline {
-            Some(_) => inbox.unless_gone(submission).await,
-            None => Some(inbox.during(submission).await),
-        }
     }
 }

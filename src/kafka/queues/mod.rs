@@ -104,7 +104,7 @@ impl Handlers {
                 request.max_bytes = max_bytes;
                 let fetch =
                     Fetch { handlers: self, header, request: &request, session: &session, outcomes: &mut *outcomes };
-                fetch.run(keys).await;
+                header.caller.unless_gone(Box::pin(fetch.run(keys))).await;
             }
             if let Some(service) = header.metered() {
                 service

@@ -1,14 +1,17 @@
 //! The order of answers, very long requests, and what ends a connection.
 
 use super::client::*;
+use super::consumers::coordinator;
 use crate::codec::{Field, Reader, Writer};
-use crate::connection::{flush_while_waiting, next_len, write_parts};
+use crate::connection::{flush_while_waiting, next_len, write_parts, Caller};
 use crate::{Kafka, KafkaOptions};
+use balsa_common::ids::Offset;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use balsa_server::arrival::{Arrival, Port, Proof};
 use bytes::Bytes;
 use futures::FutureExt;
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// A batch of the largest size.
@@ -350,4 +353,47 @@ async fn a_response_is_sent_although_the_next_request_waits_or_closes_the_connec
     closed.send_bytes(&b"\0\x01\0\x04\0\0\0\0\xff\xff\0"[..]).await;
     assert_eq!(produced(&at_once(closed.receive::<ProduceRequest>()).await), [("t", 1, NONE, 1)]);
     assert!(closed.end().await.contains("cannot parse Fetch"));
+}
+
+#[tokio::test]
+async fn a_complete_request_takes_effect_after_its_client_has_gone_and_a_fetch_stops_waiting() {
+    for (rest, reason) in [(&b""[..], ""), (&b"\0\0\0\x14\0"[..], "unexpected end of file")] {
+        let (node, _, mut client) = coordinator().await;
+        client.send(fetch(&[("t", 0, 0)])).await;
+        client.send(commit("g", &[("t", 0, 7)])).await;
+        client.stream.write_all(rest).await.unwrap();
+        client.stream.shutdown().await.unwrap();
+        assert_eq!(client.end().await, reason);
+        let committed = node.service.consumer_groups().committed_offsets("g").await.unwrap();
+        assert_eq!(Vec::from_iter(committed.iter().map(|it| it.offset)), [Some(Offset(7))]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_need_not_wait_is_stored_although_its_client_is_known_to_have_gone() {
+    let node = ServingNode::among(1).await;
+    let group = node.topic("t", 1, 1)[0];
+    let (mut client, all_room) = (Client::of(&node), exhaust(&node.service.budgets().appends));
+    for acks in [0, -1] {
+        client.send(ProduceRequest { acks, ..produce([("t", 0, small(1))]) }).await;
+    }
+    client.stream.shutdown().await.unwrap();
+    // The first one waits for memory, so the node reads ahead to the end.
+    assert!(tokio::time::timeout(Duration::from_millis(100), client.stream.read_u8()).await.is_err());
+    drop(all_room);
+    assert_eq!(client.end().await, "");
+    assert_eq!(node.offsets(group), (0, 2));
+}
+
+#[tokio::test]
+async fn a_request_runs_to_its_end_although_an_earlier_response_cannot_be_sent() {
+    let (caller, mut space) = (Caller::default(), [0_u8; 1]);
+    let mut full = tokio::io::BufWriter::new(io::Cursor::new(&mut space[..]));
+    full.write_all(b"ab").await.unwrap();
+    let request = async {
+        settle().await;
+        7
+    };
+    assert_eq!(caller.flush_during(&mut full, request).await, 7);
+    assert!(*caller.is_gone.borrow());
 }

@@ -6,6 +6,7 @@ use balsa_common::ids::GroupId;
 use balsa_state::catalog::CatalogCommand;
 use balsa_state::consumers::ConsumersCommand;
 use bytes::Bytes;
+use tokio::io::AsyncWriteExt;
 
 /// Partition 0 of topic `t`, as consumers write it.
 const READS_T: Bytes = Bytes::from_static(b"\0\x01\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0");
@@ -223,6 +224,17 @@ async fn members_leave_by_id_or_instance_and_each_has_its_own_outcome() {
     assert_eq!(outcomes, [("x", None, UNKNOWN_MEMBER_ID), ("", Some("one"), NONE), ("y", None, UNKNOWN_MEMBER_ID)]);
     assert_eq!(left.error_code, NONE);
     assert_eq!(heartbeat(&mut client, &id, None, 1).await, UNKNOWN_MEMBER_ID);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_takes_effect_but_stops_waiting_when_its_client_has_gone() {
+    let (node, _, mut client) = coordinator().await;
+    let id = member(&mut client, None).await;
+    let mut gone = Client::of(&node);
+    gone.send_in(3, join("", None)).await;
+    gone.stream.shutdown().await.unwrap();
+    assert_eq!(gone.end().await, "");
+    assert_eq!(heartbeat(&mut client, &id, None, 1).await, REBALANCE_IN_PROGRESS);
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use balsa_group::driver::CommandError;
 use balsa_listener::stub::link;
 use balsa_server::arrival::Proof;
 use balsa_state::partition::{QueueChange, QueueCommand};
+use tokio::io::AsyncWriteExt;
 
 const TOPIC: [u8; 16] = [b't'; 16];
 const NOTHING: [&str; 0] = [];
@@ -148,6 +149,17 @@ async fn only_valid_acknowledgements_of_held_records_are_confirmed_and_only_once
         client.receive::<ShareAcknowledgeRequest>().await.responses[0].partitions[0].error_code,
         REQUEST_TIMED_OUT
     );
+}
+
+#[tokio::test]
+async fn a_fetch_whose_client_has_gone_acknowledges_and_does_not_wait_for_records() {
+    let (node, _) = leader().await;
+    let mut client = Client::of(&node);
+    assert_eq!(acquired(client.ask(poll("a", 0, &[0])).await), ["0:0-4#1"]);
+    client.send(ShareFetchRequest { max_wait_ms: LONG_WAIT_MS, ..poll_with_acks(1, 0, 2, &[1]) }).await;
+    client.stream.shutdown().await.unwrap();
+    assert_eq!(client.end().await, "");
+    assert_eq!(acquired(Client::of(&node).ask(long_poll("b")).await), ["0:3-4#2"]);
 }
 
 #[tokio::test]
