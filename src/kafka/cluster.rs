@@ -102,9 +102,10 @@ impl Handlers {
             topic.topic_authorized_operations = self.authorized_operations(is_asked, Kind::Topic, name);
         }
         let (cluster, mut brokers) = self.brokers();
-        // librdkafka's producer hangs in `send_offsets_to_transaction` if its cached coordinator leaves the list (its issue
-        // 5511). Its admin client calls every listed node to list groups, but asks for no topics first.
-        if topics.is_empty() || !header.caller.is_librdkafka.load(Relaxed) {
+        // librdkafka's producer gets stuck if its cached coordinator leaves the list; see `stuck_offsets`. Its admin client
+        // would wait for every listed node to list groups, but asks only for brokers first.
+        header.caller.may_be_producer.fetch_or(!topics.is_empty(), Relaxed);
+        if !(header.caller.is_librdkafka.load(Relaxed) && header.caller.may_be_producer.load(Relaxed)) {
             self.omit_unreachable(&mut brokers, &topics);
         }
         let controller_id = number(self.own_broker());
@@ -230,6 +231,7 @@ impl Handlers {
     ) -> FindCoordinatorResponse {
         let keys = if header.version >= 4 { request.coordinator_keys } else { vec![request.key] };
         let kind = if request.key_type == KEY_IS_GROUP { Kind::Group } else { Kind::TransactionalId };
+        header.caller.may_be_producer.fetch_or(request.key_type == KEY_IS_TRANSACTIONAL_ID, Relaxed);
         // One node coordinates all keys.
         let any = keys.iter().find(|key| self.service.access().may(Operation::Describe, kind, key));
         let found = match self.coordinator_for(header, request.key_type, any.map(String::as_str)).await {

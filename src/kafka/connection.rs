@@ -23,6 +23,7 @@ use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
 use super::renewal::Renewal;
 use super::retries::{FirstBatches, Retries};
+use super::stuck_offsets::AwaitedOffsets;
 use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
 use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Term};
@@ -91,6 +92,9 @@ pub(super) struct Caller {
     pub read_routes: ReadRoutes,
     pub fetch_session: Mutex<Option<FetchSession>>,
     pub is_librdkafka: AtomicBool,
+    /// It has asked for topics, or for the coordinator of a transaction.
+    pub may_be_producer: AtomicBool,
+    pub awaited_offsets: watch::Sender<Option<AwaitedOffsets>>,
     /// When this node, while isolated, first failed to name a leader.
     pub leaderless_since: Mutex<Option<Instant>>,
     /// Identifies the user whose quotas apply. Unset on the peer port.
@@ -258,6 +262,7 @@ impl Kafka {
             () = reading => {}
             () = std::future::poll_fn(|context| caller.account.poll_closed(context)) => {}
             () = handlers.not_renewed() => {}
+            () = handlers.offsets_overdue(caller) => {}
             () = handlers.service.stopped() => {}
         }
         read
@@ -515,6 +520,7 @@ impl Handlers {
             };
             if apis::OF_TRANSACTIONS.contains(&header.api.key) {
                 header.caller.delays.order.responding(&self.service);
+                self.track_offsets(&header, &request);
             }
             drop(room);
             answer

@@ -36,6 +36,7 @@ mod renewal;
 mod replicas;
 mod retries;
 mod share_groups;
+mod stuck_offsets;
 mod subscribers;
 mod throttle;
 mod topic_partitions;

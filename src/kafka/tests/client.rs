@@ -129,6 +129,16 @@ impl Client {
         Client::with(node, KafkaOptions::default(), Proof::Plain)
     }
 
+    /// It has told the node which library it is.
+    pub async fn named(node: &ServingNode, software: &str) -> Client {
+        let mut client = Client::of(node);
+        client
+            .send(ApiVersionsRequest { client_software_name: software.into(), ..ApiVersionsRequest::default() })
+            .await;
+        client.receive_bytes().await;
+        client
+    }
+
     /// Switches rights on, and connects as a user who has these.
     pub fn who_may(node: &ServingNode, rights: &[(Operation, Kind, &str)]) -> Client {
         node.allow_ann(rights);

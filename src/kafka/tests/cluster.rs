@@ -246,16 +246,22 @@ async fn an_unreachable_node_is_listed_only_as_a_leader_or_by_a_node_without_a_m
 }
 
 #[tokio::test]
-async fn librdkafka_gets_unreachable_nodes_too_unless_it_asks_for_no_topics() {
+async fn librdkafka_gets_unreachable_nodes_too_once_it_may_be_a_producer() {
     let node = ServingNode::among(3).await;
     node.topic("t", 1, 3);
+    node.coordinate();
     node.reach(&[3]);
     for (name, listed) in [("librdkafka", 3), ("confluent-kafka-go", 3), ("apache-kafka-java", 2)] {
-        let mut client = Client::of(&node);
-        client.send(ApiVersionsRequest { client_software_name: name.into(), ..ApiVersionsRequest::default() }).await;
-        client.receive_bytes().await;
+        let mut client = Client::named(&node, name).await;
+        assert_eq!(client.ask(metadata(&[])).await.brokers.len(), 2, "{name} may be an admin client");
         assert_eq!(client.ask(metadata(&["t"])).await.brokers.len(), listed, "{name}");
-        assert_eq!(client.ask(metadata(&[])).await.brokers.len(), 2, "{name}");
+        assert_eq!(client.ask(metadata(&[])).await.brokers.len(), listed, "{name}");
+
+        let mut client = Client::named(&node, name).await;
+        client
+            .ask(FindCoordinatorRequest { key_type: 1, coordinator_keys: texts(&["tx"]), ..Default::default() })
+            .await;
+        assert_eq!(client.ask(metadata(&[])).await.brokers.len(), listed, "{name}");
     }
 }
 

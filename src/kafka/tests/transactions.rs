@@ -4,6 +4,8 @@
 use super::client::*;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::ProducerId;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
 
 const READ_COMMITTED: i8 = 1;
 
@@ -39,6 +41,23 @@ impl Producer {
     pub fn produce(self) -> ProduceRequest {
         let batch = balsa_batch::in_transaction(&small(2), (ProducerId(self.0 as u64), self.1 as u16), 0);
         ProduceRequest { transactional_id: Some("tx".into()), ..produce([("t", 0, batch)]) }
+    }
+
+    fn add_offsets(self) -> AddOffsetsToTxnRequest {
+        let Producer(producer_id, producer_epoch) = self;
+        AddOffsetsToTxnRequest { transactional_id: "tx".into(), producer_id, producer_epoch, group_id: "g".into() }
+    }
+
+    fn offsets(self) -> TxnOffsetCommitRequest {
+        TxnOffsetCommitRequest {
+            transactional_id: "tx".into(),
+            group_id: "g".into(),
+            producer_id: self.0,
+            producer_epoch: self.1,
+            generation_id: -1,
+            topics: vec![TxnOffsetCommitTopic { name: "t".into(), partitions: vec![Default::default()] }],
+            ..Default::default()
+        }
     }
 
     pub fn end(self, committed: bool) -> EndTxnRequest {
@@ -115,6 +134,34 @@ async fn only_kafkajs_may_use_a_connection_that_another_has_overtaken() {
         producer.begin(&mut client).await;
         assert_eq!(other.ask_in(1, producer.end(true)).await.error_code, code);
         client = negotiated(&node, 3).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_librdkafka_is_disconnected_and_only_if_its_offsets_do_not_follow() {
+    for (software, next, is_closed) in [
+        ("librdkafka", "nothing", true),
+        ("librdkafka", "partitions", true),
+        ("librdkafka", "offsets", false),
+        ("librdkafka", "abort", false),
+        ("apache-kafka-java", "nothing", false),
+    ] {
+        let node = ServingNode::among(1).await;
+        let _ = (node.topic("t", 1, 1), node.coordinate());
+        let mut client = Client::named(&node, software).await;
+        let producer = Producer::start(&mut client).await;
+        assert_eq!(client.ask(producer.add_offsets()).await.error_code, NONE);
+        match next {
+            "partitions" => producer.begin(&mut client).await,
+            "offsets" => {
+                let response = Client::named(&node, software).await.ask(producer.offsets()).await;
+                assert_eq!(codes(&response.topics), [("t", 0, NONE)]);
+            }
+            "abort" => assert_eq!(client.ask(producer.end(false)).await.error_code, NONE),
+            _ => {}
+        }
+        let closed = tokio::time::timeout(Duration::from_secs(10), client.stream.read_u8()).await;
+        assert_eq!(closed.is_ok(), is_closed, "{software} sends {next}");
     }
 }
 

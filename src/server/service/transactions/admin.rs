@@ -83,6 +83,13 @@ impl Transactions<'_> {
         }
     }
 
+    /// A number that changes whenever an id gets offsets, as far as the local replica of the coordinator's log shows it.
+    #[must_use]
+    pub fn last_offsets_step(self, id: &str) -> Option<u64> {
+        let state = self.state.unfinished_transactions.applied()?;
+        state.transactions.get(id).map(|known| known.last_offsets_step)
+    }
+
     async fn newest(self, leader: Leadership) -> Result<Arc<Consumers>, GroupError> {
         let newest = self.state.unfinished_transactions.newest(leader).await;
         newest.map_err(|error| self.service.consumer_groups().unconfirmed(error))?.ok_or(GroupError::NotHere)

@@ -69,7 +69,7 @@ pub struct Transactional {
     /// The step of the last `Add` or `End`.
     last_step: u64,
     /// That of the last `Offsets`, which librdkafka sends on another connection.
-    last_offsets_step: u64,
+    pub last_offsets_step: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
