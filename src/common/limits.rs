@@ -323,8 +323,8 @@ pub const QUOTA_NAME_BYTES_MAX: usize = USER_NAME_BYTES_MAX;
 pub const ZONE_BYTES_MAX: usize = 63;
 /// Longest regular expression that a consumer may subscribe to, in bytes.
 pub const TOPIC_PATTERN_BYTES_MAX: usize = 16 << 10;
-/// Longest text that a consumer may leave with a position, in bytes.
-pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
+/// Longest metadata of a committed offset, in UTF-16 code units, as Kafka counts it. Below feature level 7 it is in bytes.
+pub const OFFSET_METADATA_CHARS_MAX: usize = 4_096;
 /// How long, in the log's time, the positions of a group without members are kept in any case, in milliseconds: after
 /// that they go if there is no room for others.
 pub const CONSUMERS_KEPT_MS: u64 = NAMED_SESSION_EXPIRY_MS;

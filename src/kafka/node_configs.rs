@@ -8,7 +8,7 @@ use super::Handlers;
 use balsa_common::access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::limits::{
-    BATCH_BYTES_DEFAULT, CONSUMERS_KEPT_MS, KAFKA_PRODUCE_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, PRODUCER_EXPIRY_MS,
+    BATCH_BYTES_DEFAULT, CONSUMERS_KEPT_MS, KAFKA_PRODUCE_BYTES_MAX, OFFSET_METADATA_CHARS_MAX, PRODUCER_EXPIRY_MS,
     TRANSACTIONAL_ID_KEPT_MS, TRANSACTION_TIMEOUT_MS_MAX,
 };
 use balsa_server::service::ServiceError;
@@ -107,7 +107,7 @@ impl Handlers {
             fixed("default.replication.factor", replication, INT),
             fixed("min.insync.replicas", replication / 2 + 1, INT),
             fixed("num.partitions", defaults.partitions(), INT),
-            fixed("offset.metadata.max.bytes", OFFSET_METADATA_BYTES_MAX, INT),
+            fixed("offset.metadata.max.bytes", OFFSET_METADATA_CHARS_MAX, INT),
             fixed("offsets.retention.minutes", CONSUMERS_KEPT_MS / 60_000, INT),
             fixed("offsets.topic.replication.factor", internal, SHORT),
             fixed("producer.id.expiration.ms", PRODUCER_EXPIRY_MS, INT),

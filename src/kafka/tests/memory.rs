@@ -2,7 +2,7 @@
 
 use super::client::*;
 use super::consumers::coordinator;
-use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, TOPICS_MAX};
+use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, OFFSET_METADATA_CHARS_MAX, TOPICS_MAX};
 use bytes::Bytes;
 
 /// The request is answered while there is memory, and otherwise closes its connection.
@@ -34,7 +34,7 @@ async fn a_request_reserves_memory_for_its_elements() {
 async fn a_request_reserves_memory_for_its_answers() {
     let (node, _, mut client) = coordinator().await;
     let mut request = commit("g", &[("t", 0, 1)]);
-    request.topics[0].partitions[0].committed_metadata = Some("m".repeat(OFFSET_METADATA_BYTES_MAX));
+    request.topics[0].partitions[0].committed_metadata = Some("m".repeat(OFFSET_METADATA_CHARS_MAX));
     client.ask(request).await;
     let group = |topics| OffsetFetchGroup { group_id: "g".into(), topics, ..Default::default() };
     let repeated = OffsetFetchTopic { name: "t".into(), partition_indexes: vec![0; 20] };
@@ -60,7 +60,7 @@ async fn a_request_reserves_memory_for_its_answers() {
 async fn one_request_cannot_take_the_whole_budget() {
     let (node, _, mut client) = coordinator().await;
     let mut request = commit("g", &[("t", 0, 1)]);
-    request.topics[0].partitions[0].committed_metadata = Some("m".repeat(OFFSET_METADATA_BYTES_MAX));
+    request.topics[0].partitions[0].committed_metadata = Some("m".repeat(OFFSET_METADATA_CHARS_MAX));
     client.ask(request).await;
     let topics = Some(vec![OffsetFetchTopic { name: "t".into(), partition_indexes: vec![0; 40_000] }]);
     client.send_in(7, OffsetFetchRequest { group_id: "g".into(), topics, ..Default::default() }).await;

@@ -30,7 +30,7 @@ use crate::partition::{LEVEL_OF_MIRRORS, LEVEL_OF_TRANSACTIONS};
 use crate::proposal::Proposal;
 use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
 use balsa_common::level::Level;
-use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_CHARS_MAX};
 use balsa_group::machine::Command;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
@@ -55,6 +55,11 @@ pub const LEVEL_OF_BROUGHT: Level = Level(3);
 pub const LEVEL_OF_RAISED_LIMIT: Level = Level(4);
 /// The feature level that introduced [`ConsumersCommand::Superseding`] and [`ConsumersCommand::Jump`].
 pub const LEVEL_OF_SUPERSEDING: Level = Level(5);
+/// The feature level from which the limit on an offset's metadata counts characters instead of bytes.
+const LEVEL_OF_WIDE_METADATA: Level = Level(7);
+
+/// A UTF-16 code unit takes up to three bytes in UTF-8.
+const METADATA_BYTES_MAX: usize = 3 * OFFSET_METADATA_CHARS_MAX;
 
 /// The offset of a consumer that has read nothing yet, and says so.
 pub const NO_OFFSET: Offset = Offset(u64::MAX);
@@ -208,6 +213,15 @@ impl Generation {
 impl OffsetCommit {
     pub(super) const LEN_MIN: usize = 16 + 4 + 8 + 4 + text_len(0);
 
+    /// The feature level that an offset with this metadata needs. `None` if it is too long for any.
+    #[must_use]
+    pub fn level_of_text(text: &str) -> Option<Level> {
+        match text.len() <= OFFSET_METADATA_CHARS_MAX {
+            true => Some(Level::FIRST),
+            false => (text.encode_utf16().count() <= OFFSET_METADATA_CHARS_MAX).then_some(LEVEL_OF_WIDE_METADATA),
+        }
+    }
+
     pub(super) fn encode(&self, into: &mut BytesMut) {
         into.put_slice(&self.topic.0);
         into.put_u32_le(self.partition);
@@ -217,13 +231,20 @@ impl OffsetCommit {
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<OffsetCommit, DecodeError> {
-        Ok(OffsetCommit {
+        let commit = OffsetCommit {
             topic: TopicId(reader.array("topic id")?),
             partition: reader.u32("partition")?,
             offset: Offset(reader.u64("offset")?),
             epoch: reader.u32("epoch")? as i32,
-            text: reader.text("metadata of a committed offset", OFFSET_METADATA_BYTES_MAX)?,
-        })
+            text: reader.text("metadata of a committed offset", METADATA_BYTES_MAX)?,
+        };
+        if OffsetCommit::level_of_text(&commit.text).is_none() {
+            return Err(DecodeError::Forbidden {
+                field: "length of an offset's metadata",
+                value: commit.text.len() as u64,
+            });
+        }
+        Ok(commit)
     }
 }
 
@@ -390,11 +411,30 @@ impl ConsumersCommand {
         reader.finish()?;
         Ok(decoded)
     }
+
+    fn has_wide_metadata(&self) -> bool {
+        match self {
+            ConsumersCommand::Commit { offsets, .. }
+            | ConsumersCommand::CopyOffsets { offsets, .. }
+            | ConsumersCommand::Transaction(CoordinatorCommand::Offsets { offsets, .. }) => {
+                offsets.iter().any(|offset| OffsetCommit::level_of_text(&offset.text) == Some(LEVEL_OF_WIDE_METADATA))
+            }
+            ConsumersCommand::Superseding(inner) => inner.has_wide_metadata(),
+            _ => false,
+        }
+    }
 }
 
 impl Command for ConsumersCommand {
     fn level_of(command: &Bytes) -> Option<Level> {
+        let is_wide = || {
+            command.len() > OFFSET_METADATA_CHARS_MAX
+                && ConsumersCommand::decode(command).is_ok_and(|decoded| decoded.has_wide_metadata())
+        };
         match command.first() {
+            Some(&(KIND_COMMIT | KIND_COPY_OFFSETS | KIND_SUPERSEDING | transactions::KIND_OFFSETS)) if is_wide() => {
+                Some(LEVEL_OF_WIDE_METADATA)
+            }
             Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
             Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
             Some(&KIND_COPY_OFFSETS) => Some(LEVEL_OF_MIRRORS),

@@ -36,7 +36,7 @@ use balsa_client::Leader;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::TopicId;
 use balsa_common::ids::{GroupId, Offset};
-use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_common::results::Rejection;
 use balsa_state::catalog::{Catalog, Topic, TopicKind};
 use balsa_state::consumers::machine::BOUND_OF_BYTES;
@@ -142,7 +142,7 @@ pub struct PartitionOffset {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Committed {
     Yes,
-    /// Its text is longer than `OFFSET_METADATA_BYTES_MAX`.
+    /// Its text is longer than `OFFSET_METADATA_CHARS_MAX`.
     TextTooLong,
     /// The caller may not read the topic.
     Denied,
@@ -359,13 +359,14 @@ impl ConsumerGroups<'_> {
             }
             None => read.as_ref().is_none_or(|read| read.contains(&*topic.name)),
         };
+        let fits = |text: &str| OffsetCommit::level_of_text(text).is_some_and(|level| catalog.supports(level));
         let (mut committed, mut new) = (Vec::new(), Vec::new());
         let catalog_read = CatalogRead::default();
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
             committed.push(match self.service.target_among(&catalog_read, Operation::Read, &topic, partition).await {
                 Err(error) if error.is_denial() => Committed::Denied,
                 Err(_) => Committed::Unknown,
-                Ok(_) if text.len() > OFFSET_METADATA_BYTES_MAX => Committed::TextTooLong,
+                Ok(_) if !fits(&text) => Committed::TextTooLong,
                 Ok(target) if subscriber.is_some() && target.group() >= below && is_read(&target.topic) => {
                     Committed::MadeAgain
                 }

@@ -8,6 +8,7 @@ use balsa_common::access::{AccessChange, Names, Permission, Right, Subject, ROOT
 use balsa_common::clock::Clock;
 use balsa_common::ids::{Term, TopicId};
 use balsa_common::level::Level;
+use balsa_common::limits::OFFSET_METADATA_CHARS_MAX;
 use balsa_common::tls::TlsMode;
 use balsa_common::watch;
 use balsa_group::driver::DriverRequest;
@@ -206,15 +207,27 @@ async fn rights_on_a_group_give_none_on_its_topics() {
 }
 
 #[tokio::test]
+async fn the_limit_on_metadata_counts_characters_from_level_7() {
+    let with_text = |count: usize| PartitionOffset { text: "é".repeat(count).into(), ..offset("t") };
+    for (level, most) in [(6, 2_048), (7, 4_096)] {
+        let story = Story::at(Level(level)).await;
+        let groups = story.service.consumer_groups();
+        let outcomes = groups.commit_offsets("g", None, vec![with_text(most), with_text(most + 1)]).await.unwrap();
+        assert_eq!(outcomes, [Committed::Yes, Committed::TextTooLong], "level {level}");
+        assert_eq!(groups.committed_offsets("g").await.unwrap(), [with_text(most)]);
+    }
+}
+
+#[tokio::test]
 async fn each_offset_of_a_commit_has_its_own_outcome() {
     let story = Story::new().await;
     let with_text = |bytes: usize| PartitionOffset { text: "x".repeat(bytes).into(), ..offset("t") };
-    let refused = vec![offset("unknown"), with_text(OFFSET_METADATA_BYTES_MAX + 1)];
+    let refused = vec![offset("unknown"), with_text(OFFSET_METADATA_CHARS_MAX + 1)];
     let outcomes = story.service.consumer_groups().commit_offsets("g", None, refused.clone()).await.unwrap();
     assert_eq!(outcomes, [Committed::Unknown, Committed::TextTooLong]);
     assert_eq!(story.state().await, None, "that makes no group");
 
-    let good = with_text(OFFSET_METADATA_BYTES_MAX);
+    let good = with_text(OFFSET_METADATA_CHARS_MAX);
     let outcomes = story
         .service
         .consumer_groups()

@@ -20,7 +20,7 @@ use crate::router::Router;
 use balsa_client::NewTopic;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::TopicId;
-use balsa_common::limits::{COMMAND_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_common::limits::{COMMAND_BYTES_MAX, OFFSET_METADATA_CHARS_MAX};
 use balsa_common::results::{MirrorRejection, Rejection};
 use balsa_state::catalog::{
     Catalog, ConfigureTopic, MirrorStage, Topic, TopicKind, TopicSettings, MIRROR_SETTING, OWN_SETTINGS,
@@ -162,7 +162,8 @@ impl Mirrors<'_> {
         for offset in all {
             let Some(topic) = catalog.topic_by_id(offset.topic) else { continue };
             self.permit(&topic.name)?;
-            at_most("the metadata of a committed offset in bytes", offset.text.len(), OFFSET_METADATA_BYTES_MAX)?;
+            let chars = offset.text.encode_utf16().count();
+            at_most("the metadata of a committed offset in characters", chars, OFFSET_METADATA_CHARS_MAX)?;
             if catalog.mirror_stage(topic.id) == Some(stage) && (offset.partition as usize) < topic.groups.len() {
                 offsets.push(offset);
             }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::stepped::SteppedSnapshot;
-use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_CHARS_MAX};
 
 impl Story {
     #[track_caller]
@@ -52,7 +52,7 @@ fn longest(too_long: Option<char>) -> [ConsumersCommand; 2] {
     let members =
         vec![Member { id, instance, client, host, session_ms: 5, rebalance_ms: u32::MAX, assignment, brought }];
     let generation = Generation { number: u32::MAX - 1, kind, protocol, leader, topics_below: GroupId(9), members };
-    let offsets = vec![OffsetCommit { text: of('t', OFFSET_METADATA_BYTES_MAX), ..entry(7, u32::MAX - 1, 4) }];
+    let offsets = vec![OffsetCommit { text: of('t', OFFSET_METADATA_CHARS_MAX), ..entry(7, u32::MAX - 1, 4) }];
     [
         ConsumersCommand::SetGeneration { group: group.clone(), generation },
         ConsumersCommand::Commit { group, generation: Some(u32::MAX - 1), member: text('m'), offsets },
@@ -132,4 +132,35 @@ fn a_loaded_state_shares_unchanged_groups_with_the_one_it_replaces() {
     let older = story.machine.view();
     let loaded = histories::loaded_from_chunks(&*older, Some(older.clone()));
     assert!(std::sync::Arc::ptr_eq(&loaded.group("g").unwrap().generation, &older.group("g").unwrap().generation));
+}
+
+#[test]
+fn metadata_is_counted_as_in_java_and_needs_level_7_beyond_the_old_limit_in_bytes() {
+    let level_of =
+        |command: &ConsumersCommand| <ConsumersCommand as balsa_group::machine::Command>::level_of(&command.encode());
+    let offsets =
+        |letter: &str, count: usize| vec![OffsetCommit { text: letter.repeat(count).into(), ..entry(7, 0, 4) }];
+    let commit = |offsets| ConsumersCommand::Commit { group: "g".into(), generation: None, member: "".into(), offsets };
+    for (letter, count, level) in [("a", 4_096, 2), ("é", 2_048, 2), ("é", 2_049, 7), ("€", 4_096, 7), ("𝄞", 2_048, 7)]
+    {
+        let (mut story, command) = (Story::new(), commit(offsets(letter, count)));
+        assert_eq!(level_of(&command).map(|level| level.0), Some(level), "{count} x {letter}");
+        assert_eq!(story.run(&command), Ok(()));
+        story.assert_restored();
+    }
+    for (letter, count) in [("é", 4_097), ("𝄞", 2_049)] {
+        assert_eq!(Story::new().run(&commit(offsets(letter, count))), Err(Rejection::Malformed));
+    }
+
+    let holder = crate::consumers::Holder { id: "tx".into(), producer: Default::default(), epoch: 0, seen: None };
+    let wide = || offsets("é", 4_096);
+    let held =
+        crate::consumers::CoordinatorCommand::Offsets { holder, group: "g".into(), member: None, offsets: wide() };
+    for command in [
+        ConsumersCommand::Transaction(held),
+        ConsumersCommand::CopyOffsets { group: "g".into(), is_final: false, offsets: wide() },
+        ConsumersCommand::Superseding(Box::new(commit(wide()))),
+    ] {
+        assert_eq!(level_of(&command).map(|level| level.0), Some(7));
+    }
 }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 const KIND_INIT: u8 = 200;
 const KIND_ADD: u8 = 201;
-const KIND_OFFSETS: u8 = 202;
+pub(in crate::consumers) const KIND_OFFSETS: u8 = 202;
 const KIND_END: u8 = 203;
 const KIND_COMPLETE: u8 = 204;
 const KIND_ABORT: u8 = 205;

@@ -17,8 +17,8 @@ mod supersede;
 #[cfg(test)]
 mod tests;
 
-pub(super) use command::KINDS;
 pub use command::{Accepted, CoordinatorCommand, Holder};
+pub(super) use command::{KINDS, KIND_OFFSETS};
 
 use super::{Consumers, OffsetCommit};
 use crate::partition::{Decision, Marker};

@@ -8,7 +8,7 @@ use crate::service::consumers::{Claim, Committed, JoinRequest, ShareHeartbeat};
 use crate::stub::{at_once, replica, settle};
 use balsa_common::ids::{Offset, Term};
 use balsa_common::level::Level;
-use balsa_common::limits::{CONSUMERS_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_common::limits::{CONSUMERS_BYTES_MAX, OFFSET_METADATA_CHARS_MAX};
 use balsa_state::catalog::CatalogCommand;
 use balsa_state::consumers::OffsetCommit;
 use bytes::Bytes;
@@ -233,8 +233,8 @@ async fn a_group_that_has_long_held_nothing_is_forgotten() {
 #[tokio::test]
 async fn the_log_says_once_a_minute_that_consumers_find_no_room() {
     let story = Story::new().await;
-    let (topic, text) = (story.node.catalog().topic("t").unwrap().id, "x".repeat(OFFSET_METADATA_BYTES_MAX));
-    for number in 0..CONSUMERS_BYTES_MAX / (200 * OFFSET_METADATA_BYTES_MAX) {
+    let (topic, text) = (story.node.catalog().topic("t").unwrap().id, "x".repeat(OFFSET_METADATA_CHARS_MAX));
+    for number in 0..CONSUMERS_BYTES_MAX / (200 * OFFSET_METADATA_CHARS_MAX) {
         story.node.driver().group(OFFSETS).agree(&commit(&format!("large-{number}"), topic, 200, &text));
     }
     let joined = story.join(request()).await.unwrap();
