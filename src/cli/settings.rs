@@ -1,7 +1,9 @@
 //! Parses and prints the settings of topics and groups, under Kafka's names.
 
 use super::exit::Failure;
-use balsa_state::catalog::why_ignored;
+use balsa_common::limits::BATCH_BYTES_MAX;
+use balsa_common::units::plain_setting;
+use balsa_state::catalog::{why_ignored, BATCH_LIMIT_NOTE};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
 
@@ -35,6 +37,16 @@ pub(super) fn note_ignored(settings: &[Setting]) {
         if let Some(why) = why_ignored(name) {
             eprintln!("{name} is stored, but has no effect: {why}");
         }
+    }
+}
+
+/// Says if the limit on batches that was just set, by the option or as a setting, has been lowered.
+pub(super) fn note_batch_limit(option: Option<u32>, settings: &[Setting]) {
+    let named = settings.iter().filter(|(name, _)| name == "max.message.bytes");
+    let named =
+        named.filter_map(|(name, value)| plain_setting(name, value.as_deref()?).ok()?.trim().parse::<u32>().ok());
+    if let Some(bytes) = named.chain(option).find(|bytes| *bytes as usize > BATCH_BYTES_MAX) {
+        eprintln!("the topic asks for batches of up to {bytes} bytes, but {BATCH_LIMIT_NOTE}");
     }
 }
 

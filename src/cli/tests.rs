@@ -103,7 +103,7 @@ fn a_number_is_taken_at_both_its_bounds_and_refused_beyond_them() {
         ("topic alter t --partitions", 1, 10_000),
         ("topic defaults --topic-partitions", 1, 10_000),
         ("topic create t --replication", 1, 9),
-        ("topic create t --batch-bytes-max", 1, 16_777_216),
+        ("topic create t --batch-bytes-max", 1, 2_147_483_647),
         ("elect e --leader --shards", 1, 10_000),
         ("up --port", 1, 65_535),
         ("restore b --dir d --nodes", 1, 64),
@@ -157,7 +157,7 @@ fn an_option_that_another_would_make_void_is_refused() {
 fn a_batch_size_may_have_a_unit() {
     for line in ["topic create t --batch-bytes-max", "topic alter t --batch-bytes-max", "append t --batch-bytes"] {
         assert_eq!(meaning(&format!("{line}=16MiB")), meaning(&format!("{line}=16777216")));
-        for size in ["17MB", "4GiB", "0B", "none", "-1", "MiB"] {
+        for size in ["4GiB", "0B", "none", "-1", "MiB"] {
             assert!(parse(&format!("{line}={size}")).is_err(), "{line}={size}");
         }
     }

@@ -56,8 +56,8 @@ Examples:
         /// Increase the partitions to N; keys then map to other partitions
         #[arg(long, short, value_name = "N", value_parser = values::partition_count())]
         partitions: Option<u32>,
-        /// Maximum batch size, up to 16MiB
-        #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
+        /// Maximum batch size; at most 16MiB is in effect
+        #[arg(long, value_name = "BYTES", value_parser = values::batch_limit())]
         batch_bytes_max: Option<u32>,
         /// Replication factor
         #[arg(long, short, alias = "replication-factor", value_name = "N", value_parser = values::replication())]
@@ -227,6 +227,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
                 None => client.describe_topic(&topic).await?,
             };
             done(&mut out, "altered", &topic)?;
+            settings::note_batch_limit(batch_bytes_max, &config);
         }
         Verb::Compact { topic } => compaction::compact(&mut out, &client, &topic).await?,
         Verb::Defaults(args) => defaults::run(common, &client, args).await?,

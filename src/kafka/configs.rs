@@ -12,7 +12,7 @@ use balsa_common::limits::{BATCH_BYTES_DEFAULT, KEPT_SETTINGS_BYTES_MAX};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
     check_in_sync_min, inherited_retention_ms, list_items, listed_settings, why_ignored, ConfigureTopic, KeptSettings,
-    KeptType, SettingType, TopicSettingType, TopicSettings, GROUP_SETTINGS, IN_SYNC_MIN,
+    KeptType, SettingType, TopicSettingType, TopicSettings, BATCH_LIMIT_NOTE, GROUP_SETTINGS, IN_SYNC_MIN,
 };
 use std::collections::BTreeSet;
 
@@ -156,7 +156,10 @@ impl Handlers {
                     value: config.value.clone(),
                     source: config.config_source,
                 };
-                config.documentation = why_ignored(&config.name).map(|why| format!("No effect in Balsa: {why}."));
+                config.documentation = match &*config.name {
+                    "max.message.bytes" => Some(format!("In Balsa, {BATCH_LIMIT_NOTE}.")),
+                    name => why_ignored(name).map(|why| format!("No effect in Balsa: {why}.")),
+                };
                 if !request.include_synonyms {
                     config.synonyms.clear();
                 } else if resource_type == OF_BROKER || matches!(own.source, SET | SET_ON_GROUP) {
@@ -261,7 +264,6 @@ impl Handlers {
         }
         let invalid = |error: ServiceError| (errors::INVALID_CONFIG, error.to_string());
         self.service.archives().check_as_kafka(present, change).map_err(|why| (errors::INVALID_CONFIG, why))?;
-        self.service.topics().check_batch_limit(change.batch_bytes_max).await.map_err(invalid)?;
         self.service.topics().check_cleanup(present, change).await.map_err(invalid)
     }
 

@@ -4,7 +4,7 @@ use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
 use balsa_common::wire::internal::set_target_request::Setting;
 use balsa_kafka::messages::DescribedConfig;
 use balsa_state::catalog::{
-    check_in_sync_min, Cleanup, ConfigureTopic, KeptSettings, Tiering, TopicSettingType, IN_SYNC_MIN,
+    check_in_sync_min, Cleanup, ConfigureTopic, KeptSettings, Tiering, TopicSettingType, BATCH_LIMIT_NOTE, IN_SYNC_MIN,
     KAFKAS_BATCH_BYTES,
 };
 
@@ -61,6 +61,9 @@ impl CopiedSettings {
 
     fn check(&mut self, name: &str, value: &str, replication: u32) -> Result<(), String> {
         ConfigureTopic::default().set(name, Some(value))?;
+        if name == "max.message.bytes" && value.parse::<usize>().is_ok_and(|bytes| bytes > BATCH_BYTES_MAX) {
+            return Err(BATCH_LIMIT_NOTE.into());
+        }
         if name == IN_SYNC_MIN {
             check_in_sync_min(value, replication)?;
         }

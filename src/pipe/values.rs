@@ -37,9 +37,18 @@ pub fn replication() -> impl TypedValueParser<Value = u32> {
 
 /// Parses a batch size, with or without a unit.
 pub fn batch_bytes() -> impl TypedValueParser<Value = u32> {
-    |text: &str| match text.parse::<u64>().ok().or_else(|| bytes(text).ok()?.0) {
-        Some(bytes) if (1..=BATCH_BYTES_MAX as u64).contains(&bytes) => Ok(bytes as u32),
-        _ => Err(format!("expected a size from 1 to {BATCH_BYTES_MAX} bytes, as in 500kB or 16MiB")),
+    size_up_to(BATCH_BYTES_MAX as u64)
+}
+
+/// Parses a topic's limit on batches. It has the range of Kafka's setting, and the cluster lowers it if it must.
+pub fn batch_limit() -> impl TypedValueParser<Value = u32> {
+    size_up_to(i32::MAX as u64)
+}
+
+fn size_up_to(max: u64) -> impl TypedValueParser<Value = u32> {
+    move |text: &str| match text.parse::<u64>().ok().or_else(|| bytes(text).ok()?.0) {
+        Some(bytes) if (1..=max).contains(&bytes) => Ok(bytes as u32),
+        _ => Err(format!("expected a size from 1 to {max} bytes, as in 500kB or 16MiB")),
     }
 }
 

@@ -35,8 +35,8 @@ pub(super) struct CreateArgs {
     #[arg(long, short, aliases = ["replication-factor", "replicas"], value_name = "N")]
     #[arg(value_parser = values::replication())]
     replication: Option<u32>,
-    /// Maximum batch size, up to 16MiB [default: 1MiB]
-    #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
+    /// Maximum batch size; at most 16MiB is in effect [default: 1MiB]
+    #[arg(long, value_name = "BYTES", value_parser = values::batch_limit())]
     batch_bytes_max: Option<u32>,
     #[command(flatten)]
     kept: Kept,
@@ -104,6 +104,7 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &CreateArgs) -> Re
     args.rules.await_index(client, name).await?;
     done(out, "created", &topic)?;
     settings::note_ignored(&args.config);
+    settings::note_batch_limit(args.batch_bytes_max, &args.config);
     if let Some(age) = topic.retention.age_ms.filter(|_| new.use_default_retention).map(duration_text) {
         eprintln!(
             "records are deleted after {age}, the cluster's default; to keep them: balsa topic alter {name} --retention none"

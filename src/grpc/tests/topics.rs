@@ -181,12 +181,8 @@ async fn an_alteration_that_is_not_allowed_as_a_whole_changes_nothing() {
 async fn a_retention_stays_if_the_numbers_beside_it_are_refused() {
     let node = ServingNode::among(1).await;
     node.topic("t", 2, 1);
-    for (partitions, batch_bytes_max, reason) in [
-        (Some(1), None, Reason::InvalidArgument),
-        (Some(10_001), None, Reason::TooLarge),
-        (None, Some(17 << 20), Reason::TooLarge),
-    ] {
-        let request = wire::AlterTopicRequest { partitions, batch_bytes_max, ..retain(Some(5), None) };
+    for (partitions, reason) in [(Some(1), Reason::InvalidArgument), (Some(10_001), Reason::TooLarge)] {
+        let request = wire::AlterTopicRequest { partitions, ..retain(Some(5), None) };
         assert_eq!(refusal(calls(&node).alter_topic(Request::new(request))).await.0, reason);
         assert_eq!(node.catalog().topic("t").unwrap().settings.retention_ms, None);
     }

@@ -39,10 +39,11 @@ export function changeSetting(topic, name, before, whyIgnored) {
   const decidesRetention = /^(retention\.|cleanup\.policy)/.test(name);
   const deletes = /retention|compaction/.test(name) && h("p.warn", "This setting decides which records are deleted. Deleted records cannot be brought back.");
   const units = name.endsWith(".ms") ? "Milliseconds, or a duration such as 7d or 1h30m." : name.endsWith("bytes") && "Bytes, or a size such as 10GB or 512MiB.";
+  const highest = name === "max.message.bytes" ? " At most 16 MiB is in effect." : "";
   return {
     title: `Change ${name} of ${topic}`,
     label: "Change",
-    fields: [input(name, "value", { value: before, placeholder: "empty restores the default" }), units && h("small", units)],
+    fields: [input(name, "value", { value: before, placeholder: "empty restores the default" }), units && h("small", units + highest)],
     equivalent({ value }) {
       const others = previewed?.value === value ? previewed.resumed.map((limit) => ["config", `${limit.name}=${limit.value}`]) : [];
       return command("topic alter", [topic], value.trim() ? ["config", `${name}=${value.trim()}`] : ["delete-config", name], ...others);

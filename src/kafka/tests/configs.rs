@@ -127,7 +127,9 @@ async fn a_value_is_taken_or_refused_with_all_others_of_its_request() {
         ("max.message.bytes=1048575", Some(&["max.message.bytes=1048575"])),
         ("max.message.bytes=1048588", Some(&["max.message.bytes=1048588"])),
         ("max.message.bytes=16777216", Some(&["max.message.bytes=16777216"])),
-        ("max.message.bytes=16777217", None),
+        ("max.message.bytes=16777217", Some(&["max.message.bytes=16777216"])),
+        ("max.message.bytes=2147483647", Some(&["max.message.bytes=16777216"])),
+        ("max.message.bytes=2147483648", None),
         ("max.message.bytes=0", None),
         ("max.message.bytes=-1", None),
         ("message.timestamp.type=CreateTime", Some(&["message.timestamp.type=CreateTime"])),
@@ -282,11 +284,26 @@ async fn the_settings_of_a_node_have_their_types_and_are_defaults() {
 }
 
 #[tokio::test]
+async fn a_new_topic_may_ask_for_larger_batches_than_are_in_effect() {
+    let node = ServingNode::among(1).await;
+    node.lead_new_partitions();
+    let mut client = Client::of(&node);
+    let configs = vec![ConfigValue { name: "max.message.bytes".into(), value: Some("52428800".into()) }];
+    let topic =
+        CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, configs, ..Default::default() };
+    let created = client.ask(CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await;
+    assert_eq!(created.topics[0].error_code, NONE);
+    let shown = describe(&mut client, TOPIC, "t", Some(&["max.message.bytes"])).await.configs.remove(0);
+    assert_eq!(line(&shown), "max.message.bytes=16777216");
+    assert!(shown.documentation.is_some_and(|text| text.contains("16 MiB")));
+}
+
+#[tokio::test]
 async fn a_refused_setting_is_told_what_would_be_taken() {
     let (_node, mut client) = with_topics().await;
     for (wanted, why) in [
         ("retention.ms=-2", r#"retention.ms cannot be "-2": use a number, or -1 for no limit"#),
-        ("max.message.bytes=0", "max.message.bytes is 0; 1 to 16777216 are allowed"),
+        ("max.message.bytes=0", "max.message.bytes is 0; 1 to 2147483647 are allowed"),
         ("message.timestamp.type=Now", r#"message.timestamp.type must be CreateTime or LogAppendTime, not "Now""#),
         ("cleanup.policy=shred", r#"cleanup.policy cannot be "shred": use compact, delete, or both with a comma"#),
         ("flush.ms+1", "cannot append to or subtract from flush.ms: it is not a list"),

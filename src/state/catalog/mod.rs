@@ -125,8 +125,8 @@ pub use topic_rules::{
     OWN_SETTINGS, REQUIRED_FENCE, RETRY_PERIOD,
 };
 pub use topic_settings::{
-    check_in_sync_min, listed_settings, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN,
-    KAFKAS_BATCH_BYTES, TIMESTAMP_AFTER_MAX, TIMESTAMP_BEFORE_MAX, TOPIC_SETTINGS,
+    batch_limit_in_effect, check_in_sync_min, listed_settings, KeptType, TopicSettingType, BATCH_LIMIT_NOTE,
+    DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, KAFKAS_BATCH_BYTES, TIMESTAMP_AFTER_MAX, TIMESTAMP_BEFORE_MAX, TOPIC_SETTINGS,
 };
 pub use unreachable::avoids_nodes;
 pub use view::{

@@ -26,6 +26,15 @@ pub(super) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable
 
 /// Kafka's default for the largest batch, which includes the header that once preceded a message.
 pub const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_DEFAULT as i64 + 12;
+/// A higher limit on batches is accepted and lowered, because applications often ask for far more than they send. Whatever
+/// changes the limit says this.
+pub const BATCH_LIMIT_NOTE: &str = "at most 16 MiB is in effect";
+
+/// The limit on batches that is stored and reported for a topic that asks for this one.
+#[must_use]
+pub fn batch_limit_in_effect(bytes: u32) -> u32 {
+    bytes.min(BATCH_BYTES_MAX as u32)
+}
 
 /// Where a setting is stored. All but `Kept` are fields of the topic, for which see `origins`.
 #[derive(Clone, Copy, Debug)]
@@ -204,11 +213,12 @@ impl ConfigureTopic {
             Some(RetentionBytes) => self.change.retention_bytes = Some(limit()?),
             Some(BatchBytes) => {
                 let bytes = value.map(number).transpose()?.unwrap_or(KAFKAS_BATCH_BYTES);
-                if !(1..=BATCH_BYTES_MAX as i64).contains(&bytes) {
-                    return Err(format!("{name} is {bytes}; 1 to {BATCH_BYTES_MAX} are allowed"));
+                if !(1..=i64::from(i32::MAX)).contains(&bytes) {
+                    return Err(format!("{name} is {bytes}; 1 to {} are allowed", i32::MAX));
                 }
                 let is_default = (BATCH_BYTES_DEFAULT as i64..=KAFKAS_BATCH_BYTES).contains(&bytes);
-                self.batch_bytes_max = Some(if is_default { BATCH_BYTES_DEFAULT as u32 } else { bytes as u32 });
+                let bytes = if is_default { BATCH_BYTES_DEFAULT as u32 } else { bytes as u32 };
+                self.batch_bytes_max = Some(batch_limit_in_effect(bytes));
             }
             Some(TimestampType) => {
                 self.change.has_log_time = Some(match value {

@@ -46,7 +46,7 @@ async fn what_is_over_a_limit_on_the_command_line_is_refused_with_value_and_limi
     expect(&more("--partitions", "0"), 2, &["--partitions"]);
     expect(&more("--replication", "12"), 2, &["12", "from 1 to 9"]);
     expect(&more("--replication", "5"), 2, &["5 replicas", "1 nodes", "ask for 1 at most"]);
-    expect(&more("--batch-bytes-max", "20000000"), 2, &["20000000", "16777216"]);
+    expect(&more("--batch-bytes-max", "3000000000"), 2, &["3000000000", "2147483647"]);
     expect(&cluster.balsa(&["topic", "alter", "t", "--partitions", "1"]), 2, &["has 2 partitions", "not 1"]);
     expect(
         &cluster.balsa(&["topic", "alter", "t"]),

@@ -26,6 +26,10 @@ async fn settings_take_effect_and_an_invalid_one_changes_nothing() {
     assert_eq!(config(&cluster, "t"), json!({"cleanup.policy": "compact", "max.message.bytes": "2000"}));
 
     done(&cluster, "topic alter t --delete-config cleanup.policy --config retention.ms=86400000");
+    for larger in ["--batch-bytes-max 50MB", "--config max.message.bytes=50MB"] {
+        expect(&run(&cluster, &format!("topic alter t {larger}")), 0, &["50000000", "16 MiB"]);
+        assert_eq!(config(&cluster, "t")["max.message.bytes"], "16777216");
+    }
     done(&cluster, "topic alter t --delete-config max.message.bytes");
     assert_eq!(config(&cluster, "t"), json!({"retention.ms": "86400000"}));
     expect(&run(&cluster, "topic alter t --config flush.ms=1"), 0, &["flush.ms", "no effect"]);

@@ -15,9 +15,24 @@ async fn settings_beyond_their_bounds_never_come_to_the_catalog() {
     let refused =
         async |configure| refusal(stub.service.topics().configure_topic(ConfigureTopic { change, ..configure })).await;
     assert!(refused(configure(&"t".repeat(250), None)).await.contains("249"));
-    let too_large = "the maximum batch size in bytes is 16777217; at most 16777216 is allowed";
-    assert_eq!(refused(configure("t", Some((16 << 20) + 1))).await, too_large);
     assert!(stub.proposed(GroupId::CATALOG).is_empty());
+}
+
+#[tokio::test]
+async fn a_limit_on_batches_above_the_highest_is_lowered_by_each_call_that_sets_it() {
+    let stub = ServingNode::among(1).await;
+    stub.lead_new_partitions();
+    let (topics, wanted) = (stub.service.topics(), Some(50 << 20));
+    let new = balsa_client::NewTopic { batch_bytes_max: wanted, ..Default::default() };
+    topics.create_topic("created", &new, Default::default()).await.unwrap();
+    for name in ["altered", "configured"] {
+        topics.create_topic(name, &Default::default(), Default::default()).await.unwrap();
+    }
+    topics.alter_topic("altered", None, wanted).await.unwrap();
+    topics.configure_topic(configure("configured", wanted)).await.unwrap();
+    for name in ["created", "altered", "configured"] {
+        assert_eq!(stub.catalog().topic(name).unwrap().batch_bytes_max, 16 << 20, "{name}");
+    }
 }
 
 #[tokio::test]

@@ -21,13 +21,12 @@ use crate::router::Router;
 use balsa_client::{NewTopic, Partition, Topic};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Revision, TopicId};
-use balsa_common::limits::BATCH_BYTES_MAX;
 use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
-    self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, Cleanup, ConfigureTopic, KeptSettings,
-    SettingsChange, Tiering, TopicKind, TopicNameError, TopicSettings,
+    self, batch_limit_in_effect, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, Cleanup,
+    ConfigureTopic, KeptSettings, SettingsChange, Tiering, TopicKind, TopicNameError, TopicSettings,
 };
 use balsa_state::partition::CompactionCommand;
 use balsa_state::partition::PartitionCommand;
@@ -117,7 +116,6 @@ impl Topics<'_> {
         validate_topic_name(name).map_err(|error| Cause::Invalid(error.to_string()))?;
         at_most("the number of partitions", partitions as usize, TOPIC_PARTITIONS_MAX)?;
         at_most("the number of replicas", replication as usize, REPLICAS_MAX)?;
-        self.check_batch_limit(new.batch_bytes_max).await?;
         let (settings, configure) = self.for_new_topic(new, settings, kept);
         let topic = TopicId(self.service.new_uuid());
         let command = CatalogCommand::CreateTopic {
@@ -125,7 +123,7 @@ impl Topics<'_> {
             name: name.into(),
             partitions,
             replication,
-            batch_bytes_max,
+            batch_bytes_max: batch_limit_in_effect(batch_bytes_max),
             settings,
         };
         let configure = ConfigureTopic { name: name.into(), ..configure };
@@ -204,7 +202,7 @@ impl Topics<'_> {
             .try_for_each(|operation| self.service.access().permit(operation, Kind::Topic, name))?;
         check_length(name)?;
         at_most("the number of partitions", partitions.unwrap_or(0) as usize, TOPIC_PARTITIONS_MAX)?;
-        self.check_batch_limit(batch_bytes_max).await?;
+        let batch_bytes_max = batch_bytes_max.map(batch_limit_in_effect);
         if partitions.is_none() && batch_bytes_max.is_none() {
             let what = "nothing to alter: specify a number of partitions or a maximum batch size";
             return Err(Cause::Invalid(what.into()).into());
@@ -401,7 +399,7 @@ impl Topics<'_> {
         self.service.access().permit(Operation::AlterConfigs, Kind::Topic, &configure.name)?;
         let name = configure.name.clone();
         check_length(&name)?;
-        self.check_batch_limit(configure.batch_bytes_max).await?;
+        configure.batch_bytes_max = configure.batch_bytes_max.map(batch_limit_in_effect);
         self.check_cleanup(&self.kept_settings(&name), &configure).await?;
         let newest = self.service.newest_catalog().await?;
         let inherited_ms = configure.lengthen_default(&self.kept_settings(&name), newest.default_retention_ms());
@@ -524,16 +522,6 @@ impl Topics<'_> {
         described.compaction = cleanup::compaction_settings(catalog, topic);
         described.index = catalog.rules(topic, 0).index.map(|index| index.partitioner);
         described
-    }
-
-    /// Checks a topic's new limit on the size of batches.
-    ///
-    /// # Errors
-    /// If it is too high.
-    pub async fn check_batch_limit(self, bytes: Option<u32>) -> Result<(), ServiceError> {
-        let bytes = bytes.unwrap_or(0) as usize;
-        at_most("the maximum batch size in bytes", bytes, BATCH_BYTES_MAX)?;
-        Ok(())
     }
 }
 
