@@ -58,7 +58,7 @@ fn part(keys: &Keys, range: &KeyRange, revision: Option<i64>, most: usize, keys_
     let (mut kvs, mut bytes) = (Vec::new(), 0);
     for version in keys.at(range, revision).take(most) {
         let version = version.to_wire();
-        let version = if keys_only { KeyValue { value: Bytes::new(), lease: 0, ..version } } else { version };
+        let version = if keys_only { KeyValue { value: Bytes::new(), ..version } } else { version };
         bytes += version.encoded_len();
         if bytes > READ_RESPONSE_BYTES_MAX && !kvs.is_empty() {
             break;

@@ -292,3 +292,20 @@ fn a_part_may_be_as_large_as_its_bound() {
     let divided = crate::divide(texts(&["a", "b", "c", "dd", "too large", "e"]), 6);
     assert_eq!(divided, ([&["a", "b"][..], &["c"], &["dd"], &["too large"]].map(texts).into(), texts(&["e"])));
 }
+
+/// Vitess recognises a held lock by that lease.
+#[tokio::test]
+async fn a_keys_only_range_has_the_lease_of_each_key() {
+    let (_stub, etcd) = start().await;
+    etcd.grant(&[7]).await;
+    etcd.must("Put", json!({"key": "a", "value": "1", "lease": 7})).await;
+    let range = json!({"key": "a", "keys_only": true});
+    let expected = json!([leased(7, kv("a", "", [2, 2, 1]))]);
+    assert_eq!(etcd.must("Range", range.clone()).await["kvs"], expected);
+    assert_eq!(etcd.must("RangeStream", range.clone()).await["range_response"]["kvs"], expected);
+    let read = json!({"request_range": range});
+    for success in [json!([read]), json!([read, {"request_put": {"key": "b"}}])] {
+        let answer = etcd.must("Txn", json!({"success": success})).await;
+        assert_eq!(answer["responses"][0]["response_range"]["kvs"], expected);
+    }
+}

@@ -3,10 +3,11 @@
 use super::command::KeysCommand;
 use super::compaction::SWEPT_MAX;
 use super::store::Keys;
+use super::transaction::is_too_large;
 use crate::codec::DecodeError;
 use crate::form::Form;
 use crate::stepped::{Decided, SteppedMachine, SteppedSnapshot, SteppedState};
-use balsa_common::limits::{KEYS_ANSWER_BYTES_MAX, SNAPSHOT_FILE_BYTES_MIN};
+use balsa_common::limits::SNAPSHOT_FILE_BYTES_MIN;
 use balsa_common::results::{KeysRejection, Rejection};
 use balsa_common::wire::etcd::etcdserverpb::request_op::Request;
 use balsa_group::machine::EntryStamp;
@@ -104,7 +105,7 @@ impl Keys {
         match command {
             KeysCommand::Transact(request) => {
                 let answer = self.transact(&request)?;
-                if answer.encoded_len() > KEYS_ANSWER_BYTES_MAX {
+                if is_too_large(&request, &answer) {
                     return Err(KeysRejection::AnswerTooLarge);
                 }
                 return Ok((None, answer.encode_to_vec().into()));

@@ -141,7 +141,7 @@ impl Keys {
         found.truncate(limit.unwrap_or(usize::MAX));
         let mut kvs = Vec::with_capacity(found.len());
         for key in &found {
-            let answered = to_answer(key, request.keys_only, target);
+            let answered = to_answer(key, request.keys_only);
             budget.answer(&answered)?;
             kvs.push(answered);
         }
@@ -206,14 +206,11 @@ fn sort(found: &mut [&Version], target: SortTarget, order: SortOrder) {
     });
 }
 
-/// A key as returned to the client. As in etcd, a keys-only request omits the lease too, unless values had to be read.
-fn to_answer(key: &Version, key_only: bool, target: SortTarget) -> KeyValue {
+/// A key as returned to the client. A keys-only request omits only the value; that etcd 3.7 omits the lease too is its bug #22209.
+fn to_answer(key: &Version, key_only: bool) -> KeyValue {
     let mut answered = key.to_wire();
     if key_only {
         answered.value = Bytes::new();
-        if target != SortTarget::Value {
-            answered.lease = 0;
-        }
     }
     answered
 }

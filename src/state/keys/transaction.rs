@@ -5,14 +5,17 @@ use super::budget::Budget;
 use super::range::KeyRange;
 use super::store::Keys;
 use super::version::Version;
+use balsa_common::limits::KEYS_ANSWER_BYTES_MAX;
 use balsa_common::results::KeysRejection;
 use balsa_common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
+    range_request::SortTarget,
     request_op::Request,
     response_op::Response,
     Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RequestOp, ResponseHeader,
     ResponseOp, TxnRequest, TxnResponse,
 };
+use prost::Message;
 use std::cmp::Ordering;
 
 /// What a transaction comes to, as of the state before it.
@@ -151,6 +154,34 @@ impl Keys {
         let prev_kvs = found.iter().filter(|_| request.prev_kv).map(Version::to_wire).collect();
         found.into_iter().for_each(|live| self.delete(live));
         Ok(DeleteRangeResponse { header: self.header(), deleted: deleted as i64, prev_kvs })
+    }
+}
+
+/// Whether a command is refused for its answer. Releases up to 0.6.0 omit some leases, and all replicas must decide alike, so
+/// those do not count.
+pub(super) fn is_too_large(request: &TxnRequest, answer: &TxnResponse) -> bool {
+    if answer.encoded_len() <= KEYS_ANSWER_BYTES_MAX {
+        return false;
+    }
+    let mut counted = answer.clone();
+    omit_uncounted_leases(request, &mut counted);
+    counted.encoded_len() > KEYS_ANSWER_BYTES_MAX
+}
+
+fn omit_uncounted_leases(request: &TxnRequest, answer: &mut TxnResponse) {
+    let operations = if answer.succeeded { &request.success } else { &request.failure };
+    for (operation, done) in operations.iter().zip(&mut answer.responses) {
+        match (&operation.request, &mut done.response) {
+            (Some(Request::RequestRange(range)), Some(Response::ResponseRange(found)))
+                if range.keys_only && range.sort_target() != SortTarget::Value =>
+            {
+                found.kvs.iter_mut().for_each(|key| key.lease = 0);
+            }
+            (Some(Request::RequestTxn(nested)), Some(Response::ResponseTxn(done))) => {
+                omit_uncounted_leases(nested, done);
+            }
+            _ => {}
+        }
     }
 }
 

@@ -173,7 +173,11 @@ fn any_transaction(rng: &mut StdRng, revision: i64, depth: u32) -> TxnRequest {
 }
 
 /// Keys that are equal in what they are sorted by come in any order, and a limit then cuts off any of them.
+/// The leases of a keys-only range are not compared either: etcd 3.7 omits them, which is its bug #22209.
 fn without_ties(request: &RangeRequest, answer: &mut RangeResponse) {
+    for key in answer.kvs.iter_mut().filter(|_| request.keys_only) {
+        key.lease = 0;
+    }
     let target = SortTarget::try_from(request.sort_target).expect("one of five");
     let is_sorted = SortOrder::try_from(request.sort_order) != Ok(SortOrder::None) || target != SortTarget::Key;
     if !is_sorted || target == SortTarget::Key {

@@ -62,7 +62,6 @@ impl Model {
         kvs.truncate(if more { request.limit as usize } else { usize::MAX });
         for key in kvs.iter_mut().filter(|_| request.keys_only) {
             key.value = Bytes::new();
-            key.lease = if request.sort_target() == SortTarget::Value { key.lease } else { 0 };
         }
         RangeResponse { header: None, kvs, more, count }
     }

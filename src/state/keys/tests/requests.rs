@@ -99,7 +99,7 @@ fn a_read_tells_no_more_than_it_is_asked_for() {
         let request = RangeRequest { keys_only, sort_target: target as i32, ..get("a", "", 0) };
         keys.range(&request).map(|answer| (answer.kvs[0].value.len(), answer.kvs[0].lease))
     };
-    assert_eq!([told(false, SortTarget::Key), told(true, SortTarget::Key)], [Ok((1, 7)), Ok((0, 0))]);
+    assert_eq!([told(false, SortTarget::Key), told(true, SortTarget::Key)], [Ok((1, 7)), Ok((0, 7))]);
     assert_eq!(told(true, SortTarget::Value), Ok((0, 7)));
 }
 
@@ -336,4 +336,20 @@ fn a_change_tells_what_was_there_only_if_it_is_asked_to() {
             [Response::ResponsePut(PutResponse { header, prev_kv: a }), Response::ResponseDeleteRange(deleted)];
         assert_eq!(Vec::from_iter(answer.responses.into_iter().filter_map(|one| one.response)), expected);
     }
+}
+
+/// Replicas of release 0.6.0 omit these leases, and apply the transaction.
+#[test]
+fn the_leases_of_a_keys_only_range_do_not_count_for_the_size_of_an_answer() {
+    let mut story = Story::new();
+    story.done(&KeysCommand::GrantLease { id: -1, seconds: 10 });
+    story.transact((0..100).map(|number| put(&format!("k{number:02}"), "", -1)));
+    story.transact([put("a", &"x".repeat(KEYS_ANSWER_BYTES_MAX - 2_000), 0)]);
+    let putting = Request::RequestPut(PutRequest { key: "a".into(), prev_kv: true, ..PutRequest::default() });
+    let reading = |keys_only| {
+        let range = Request::RequestRange(RangeRequest { keys_only, ..get("k", "l", 0) });
+        [putting.clone(), Request::RequestTxn(of([range]))]
+    };
+    assert_eq!(story.refused(&KeysCommand::Transact(of(reading(false)))), KeysRejection::AnswerTooLarge);
+    assert!(story.transact(reading(true)).encoded_len() > KEYS_ANSWER_BYTES_MAX);
 }
