@@ -76,7 +76,7 @@ fn respond<T>(reserved: Reserved<T>) -> Response<T> {
 /// A header, with the revision that the state machine put into it, or this one.
 fn header(keys: &LocalKeys, said: Option<ResponseHeader>, revision: i64) -> Option<ResponseHeader> {
     let revision = said.map(|said| said.revision).filter(|revision| *revision != 0).unwrap_or(revision);
-    header_of(keys.service(), revision, keys.term().0)
+    header_of(keys.service(), revision, keys.reported_term().0)
 }
 
 /// The same of a node that need not have the keys.

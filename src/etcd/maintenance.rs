@@ -124,7 +124,7 @@ async fn status_of(keys: &LocalKeys) -> StatusResponse {
     // A member of etcd serves only once it has caught up, so its clients never see the revision fall after a restart.
     keys.recent_or_stored().await;
     let has_leader = keys.has_leader().await;
-    let (known, leader, applied) = (keys.local(), keys.leader(), keys.applied().0);
+    let (known, leader, applied) = (keys.local(), keys.leader(), keys.reported_index().0);
     let mut errors: Vec<String> = Vec::new();
     errors.extend((!has_leader).then(|| Status::from(NO_LEADER).message().to_owned()));
     let told = |alarm: &AlarmMember| format!("memberID:{} alarm:NOSPACE ", alarm.member_id);
@@ -136,7 +136,7 @@ async fn status_of(keys: &LocalKeys) -> StatusResponse {
         db_size: bytes,
         leader: leader.map_or(0, |leader| leader.0.into()),
         raft_index: applied,
-        raft_term: keys.term().0,
+        raft_term: keys.reported_term().0,
         raft_applied_index: applied,
         errors,
         db_size_in_use: bytes,

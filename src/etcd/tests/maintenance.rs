@@ -2,10 +2,13 @@
 
 use super::*;
 use crate::kv::only_if;
+use balsa_common::ids::TopicId;
+use balsa_common::level::Level;
 use balsa_common::limits::KEYS_QUOTA_BYTES_MIN;
 use balsa_listener::stub::link;
 use balsa_server::stub::serving::once_answered;
 use balsa_server::stub::{replica, StubNode};
+use balsa_state::catalog::{CatalogCommand, TopicKind};
 use balsa_state::keys::KeysCommand;
 use balsa_state::stepped::SteppedSnapshot;
 
@@ -197,4 +200,36 @@ async fn a_replica_that_starts_without_a_majority_reports_what_it_has_stored_and
     lose_leader(&stub);
     let status = etcd.ask("Status", json!({})).await;
     assert_eq!((&status["header"]["revision"], &status["errors"]), (&json!(1), &json!(["etcdserver: no leader"])));
+}
+
+/// Deletes the keys, and creates them again in a new Raft group.
+fn recreate_keys(stub: &ServingNode) {
+    stub.node.change(CatalogCommand::DeleteTopic { name: ":keys".into() });
+    let (topic, kind) = (TopicId([98; 16]), TopicKind::Keys);
+    stub.node.change(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: true });
+    stub.node.host(stub.node.catalog().internal_group(kind).unwrap(), kind);
+}
+
+/// Patroni refuses a node whose term is lower than one that it has seen under the same cluster id.
+#[tokio::test]
+async fn the_raft_term_and_index_rise_when_the_keys_are_created_again() {
+    let (stub, etcd) = start().await;
+    etcd.put("a", "").await;
+    let before = etcd.must("Status", json!({})).await;
+    recreate_keys(&stub);
+    let after = etcd.must("Status", json!({})).await;
+    for counter in ["raftTerm", "raftIndex", "raftAppliedIndex"] {
+        assert!(after[counter].as_u64() > before[counter].as_u64(), "{counter}: {before}, then {after}");
+    }
+    for (method, request) in [("Status", json!({})), ("Put", json!({"key": "a"})), ("AuthStatus", json!({}))] {
+        assert_eq!(etcd.must(method, request).await["header"]["raft_term"], after["raftTerm"], "{method}");
+    }
+}
+
+#[tokio::test]
+async fn the_raft_term_is_not_raised_while_nodes_of_the_previous_release_may_report_it() {
+    let stub = ServingNode::at(1, Level(6)).await;
+    stub.create_keys(1);
+    recreate_keys(&stub);
+    assert_eq!(Client::of(&stub).must("Status", json!({})).await["raftTerm"], 1);
 }

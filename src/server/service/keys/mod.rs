@@ -22,12 +22,13 @@ use crate::router::{CommitMark, RouteError, Router, View};
 use balsa_common::access::Operation;
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
+use balsa_common::level::Level;
 use balsa_common::metrics::KeyOperation;
 use balsa_common::results::{KeysRejection, Rejection};
 use balsa_common::watch;
 use balsa_group::driver::GroupView;
 use balsa_group::machine::Command;
-use balsa_state::catalog::{Node, TopicKind};
+use balsa_state::catalog::{Node, TopicKind, LEAP};
 use balsa_state::keys::command::Needs;
 use balsa_state::keys::{Keys, KeysCommand, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use balsa_state::proposal::Proposal;
@@ -47,6 +48,8 @@ const HERE_TIMEOUT: Duration = Duration::from_secs(5);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a replica that came up waits for a majority before it is content with what it has stored.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Nodes of lower levels report a term as it is. Clients would take them for stale if others added a floor.
+const LEVEL_OF_RAFT_FLOOR: Level = Level(7);
 
 /// Where keys are served.
 #[allow(clippy::large_enum_variant)] // made for each request, and taken apart at once
@@ -110,12 +113,29 @@ impl KeyStore<'_> {
         }
     }
 
-    /// The keys' revision and term, if they have a replica here. It waits for nothing.
+    /// The keys' revision and [reported term](LocalKeys::reported_term), if they have a replica here. It waits for nothing.
     #[must_use]
     pub fn keys_revision(self) -> Option<(i64, Term)> {
-        self.router
-            .driver()
-            .look(self.service.internal_partition(TopicKind::Keys)?.group, |view| (keys_in(view).revision(), view.term))
+        let group = self.service.internal_partition(TopicKind::Keys)?.group;
+        let (revision, term) = self.router.driver().look(group, |view| (keys_in(view).revision(), view.term))?;
+        Some((revision, Term(self.raft_floor(group) + term.0)))
+    }
+
+    /// What is added to the terms and indexes of a Raft group for clients. Keys that are created again or recovered get a new
+    /// Raft group under the same cluster id, and Patroni refuses every node whose term is lower than one it has seen.
+    ///
+    /// A Raft group that has been replaced gets nothing, or its last responses would exceed those of its successor.
+    fn raft_floor(self, group: GroupId) -> u64 {
+        let catalog = self.router.catalog();
+        let recreated = u64::from(catalog.keys_recreated());
+        let applies = recreated > 0
+            && catalog.internal_group(TopicKind::Keys) == Some(group)
+            && catalog.supports(LEVEL_OF_RAFT_FLOOR);
+        if applies {
+            recreated * LEAP
+        } else {
+            0
+        }
     }
 
     /// The first half of the cluster id; zero before bootstrap.
@@ -265,10 +285,17 @@ impl LocalKeys {
         self.view.borrow().term
     }
 
-    /// The last entry of the keys' log that is applied here.
+    /// The term for clients, which keeps rising when the keys get a new Raft group.
     #[must_use]
-    pub fn applied(&self) -> LogIndex {
-        self.view.borrow().applied
+    pub fn reported_term(&self) -> Term {
+        Term(self.service.keys().raft_floor(self.group) + self.term().0)
+    }
+
+    /// The same for the last entry of the keys' log that is applied here.
+    #[must_use]
+    pub fn reported_index(&self) -> LogIndex {
+        let floor = self.service.keys().raft_floor(self.group);
+        LogIndex(floor + self.view.borrow().applied.0)
     }
 
     /// The node that answers.
