@@ -1210,6 +1210,13 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::FAILED_NEVER_APPEARS,
     },
     Plant {
+        name: "watch-resumes-without-proof",
+        what: "a watch from a compacted revision skips to the retained history, although its keys changed before that",
+        incident: "a risk of Balsa's own design: etcd cancels every such watch",
+        worlds: WHOLE,
+        found_by: rule::AS_MODELLED,
+    },
+    Plant {
         name: "progress-ahead-of-events",
         what: "a watch receives a progress notification before the events up to that revision",
         incident: "etcd #15220, 2023: Kubernetes resumed from there, and missed them",

@@ -3,8 +3,8 @@
 //!
 //! One task serves a stream, and tracks each watch's first undelivered revision. New changes come from the
 //! [`feed`](super::feed); the stream reads older ones itself. A client that stops reading blocks only its own stream,
-//! which resumes later. The client is notified if the missed revisions were compacted. A blocked stream keeps old
-//! versions in memory, so it is closed after a minute if the keys are large.
+//! which resumes later. The client is notified if the missed revisions were compacted, unless the keys prove that
+//! none concerned it. A blocked stream keeps old versions in memory, so it is closed after a minute if the keys are large.
 //!
 //! While the task waits for work, the feed has its watches, and sends them small responses itself (`resting`).
 
@@ -390,7 +390,11 @@ impl Watching {
     async fn notify_watch(&mut self, id: i64, keys: &Arc<Keys>, news: Option<&[&Change]>) -> Result<(), Ended> {
         while let Some(watcher) = self.watchers.get(&id).filter(|watcher| watcher.next <= keys.revision()) {
             if news.is_none() && watcher.next < keys.compacted() {
-                return self.cancel_as_compacted(id, keys, keys.compacted()).await;
+                if !self.has_missed_nothing(watcher, keys).await? {
+                    return self.cancel_as_compacted(id, keys, keys.compacted()).await;
+                }
+                self.watchers.entry(id).and_modify(|watcher| watcher.next = keys.compacted() + 1);
+                continue;
             }
             let (Collected { events, through, .. }, memory) = self.collect(watcher, keys, news).await?;
             let Some(events) = events else {
@@ -416,6 +420,21 @@ impl Watching {
             }
         }
         Ok(())
+    }
+
+    /// Whether a watch can skip the revisions up to and including the compacted one.
+    async fn has_missed_nothing(&self, watcher: &Watcher, keys: &Arc<Keys>) -> Result<bool, Ended> {
+        let from = watcher.next;
+        let visits = keys.proof_cost(&watcher.range, from);
+        loop {
+            let (range, known) = (watcher.range.clone(), keys.clone());
+            let prove = move || Ok::<_, ServiceError>(known.is_unchanged(&range, from));
+            match self.keys.scan(visits, prove).await {
+                Ok(proof) => return Ok(proof.response),
+                Err(error) if matches!(error.cause, Cause::Overloaded(_)) => {}
+                Err(_) => return Err(Ended(Some(STOPPED.into()))),
+            }
+        }
     }
 
     async fn cancel_as_compacted(&mut self, id: i64, keys: &Keys, compact_revision: i64) -> Result<(), Ended> {

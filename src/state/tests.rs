@@ -76,7 +76,7 @@ fn a_full_disk_knows_every_kind_of_command() {
         111..=111,
         130..=131,
         133..=136,
-        138..=139,
+        138..=141,
         203..=205,
         207..=207,
     ];
@@ -96,7 +96,9 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
     assert!(all_of([18..=22, 138..=139, 200..=210]).iter().all(|kind| of(4).contains(kind)));
     assert!([29, 30, 31, 117, 213].iter().all(|kind| of(5).contains(kind)));
-    assert!([34, 35, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 88, 254].iter().all(|kind| of(7).contains(kind)));
+    assert!([34, 35, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 88, 140, 141, 254]
+        .iter()
+        .all(|kind| of(7).contains(kind)));
     assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
 }
 

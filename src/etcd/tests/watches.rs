@@ -200,6 +200,49 @@ async fn a_watch_may_begin_at_the_compacted_revision_and_not_before() {
 }
 
 #[tokio::test]
+async fn a_watch_resumes_from_before_an_automatic_compaction_only_if_it_has_missed_nothing() {
+    let (stub, etcd) = start().await;
+    agree_elsewhere(&stub, KeysCommand::SetRetention { ms: 0, is_default: false });
+    catch_up(&stub);
+    etcd.put("lock/holder", "").await;
+    etcd.put("gone/1", "").await;
+    etcd.must("DeleteRange", json!({"key": "gone/1"})).await;
+    put_often(&stub, 2).await;
+    agree_elsewhere(&stub, KeysCommand::AutoCompact { revision: 6 });
+    catch_up(&stub);
+    etcd.must("DeleteRange", json!({"key": "lock/holder"})).await;
+
+    let mut stream = etcd.open("Watch");
+    let holder = json!({"key": "lock/holder", "start_revision": 3, "watch_id": 1});
+    assert_eq!(revisions(&stream.create(holder).await, 1), [7]);
+    let gone = |from: i64| json!({"key": "gone/", "range_end": "gone0", "start_revision": from, "watch_id": 2});
+    let created = json!({"revision": 7, "watch_id": 2, "created": true});
+    let cancelled = json!({"revision": 7, "watch_id": 2, "canceled": true, "compact_revision": 6});
+    assert_eq!(stream.create(gone(4)).await, [created.clone(), cancelled]);
+    assert_eq!(stream.create(gone(5)).await, [created]);
+    etcd.put("gone/2", "").await;
+    assert_eq!(revisions(&stream.heard().await, 2), [8]);
+
+    etcd.must("Compact", json!({"revision": 7})).await;
+    let heard = stream.create(json!({"key": "quiet", "start_revision": 6, "watch_id": 3})).await;
+    assert_eq!(heard[1]["compact_revision"], 7, "a client's compaction cancels it, as in etcd");
+}
+
+#[tokio::test]
+async fn a_node_that_jumps_over_an_automatic_compaction_keeps_its_quiet_watches() {
+    let (stub, etcd) = start().await;
+    let mut stream = etcd.watch([json!({"key": "a", "watch_id": 1}), json!({"key": "quiet", "watch_id": 2})]).await;
+    agree_elsewhere(&stub, KeysCommand::SetRetention { ms: 0, is_default: false });
+    (2..=4).for_each(|_| put_elsewhere(&stub, "a", "", 0));
+    agree_elsewhere(&stub, KeysCommand::AutoCompact { revision: 3 });
+    put_elsewhere(&stub, "quiet", "", 0);
+    catch_up(&stub);
+    let heard = stream.heard().await;
+    assert_eq!(heard[0], json!({"revision": 5, "watch_id": 1, "canceled": true, "compact_revision": 3}));
+    assert_eq!(revisions(&heard, 2), [5]);
+}
+
+#[tokio::test]
 async fn a_node_that_jumps_over_compacted_changes_cancels_its_watches() {
     let cancelled = json!({"revision": 4, "watch_id": 1, "canceled": true, "compact_revision": 3});
     for compacted in [2, 3] {

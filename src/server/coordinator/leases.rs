@@ -9,16 +9,16 @@ use balsa_common::ids::Term;
 use balsa_group::driver::Leadership;
 use balsa_state::catalog::TopicKind;
 use balsa_state::keys::command::LEASES_EXPIRED_MAX;
-use balsa_state::keys::{Change, Keys, KeysCommand};
+use balsa_state::keys::{Change, Keys, KeysCommand, RETENTION_MS_DEFAULT};
 use balsa_state::stepped::SteppedState;
 use balsa_state::MachineView;
 use slog::{debug, Logger};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// How often the revision is noted, and how many notes are kept: what was changed again before the oldest is forgotten.
+/// How often the revision is noted. History is compacted up to the newest note that is older than the retention.
 const NOTE_TICKS: u64 = 600;
-const NOTES_MAX: usize = 60;
+const NOTE_MS: u64 = NOTE_TICKS * TICK.as_millis() as u64;
 /// Leases that are gone and still counted, beside as many as there are.
 const GONE_MAX: usize = 1_024;
 /// The most sweeps per tick. Each waits for the previous one, so clients' commands run in between.
@@ -124,15 +124,17 @@ impl Leases {
         self.ends.insert((tick, id));
     }
 
-    /// History that is an hour old goes, but for what each key was then.
+    /// History that is older than the retention goes, but for what each key was then.
     fn forget(&mut self, keys: &Keys) -> Option<KeysCommand> {
-        if !self.tick.is_multiple_of(NOTE_TICKS) {
+        let notes_kept = keys.retention_ms().unwrap_or(RETENTION_MS_DEFAULT).div_ceil(NOTE_MS) as usize;
+        if notes_kept == 0 || !self.tick.is_multiple_of(NOTE_TICKS) {
             return None;
         }
         self.notes.push_back(keys.revision());
-        let oldest = (self.notes.len() > NOTES_MAX).then(|| self.notes.pop_front()).flatten()?;
+        let expired = self.notes.len().saturating_sub(notes_kept);
+        let oldest = self.notes.drain(..expired).next_back()?;
         let is_old = |change: &Change| change.mod_revision() < oldest && oldest > keys.compacted();
-        keys.changes_from(i64::MIN).next().is_some_and(is_old).then_some(KeysCommand::Compact { revision: oldest })
+        keys.changes_from(i64::MIN).next().is_some_and(is_old).then(|| compaction(keys, oldest))
     }
 }
 
@@ -141,7 +143,15 @@ impl Leases {
 fn free_space(keys: &Keys) -> Option<KeysCommand> {
     let (quota, revisions) = (keys.quota()?, keys.revision() - keys.compacted());
     let is_due = keys.used_bytes() > (quota / 10 * 9).max(keys.live_bytes() + quota / 20) && revisions > 0;
-    is_due.then(|| KeysCommand::Compact { revision: keys.compacted() + (revisions / 8).max(1) })
+    is_due.then(|| compaction(keys, keys.compacted() + (revisions / 8).max(1)))
+}
+
+/// Keys with a retention show that the cluster has the feature level for `AutoCompact`.
+fn compaction(keys: &Keys, revision: i64) -> KeysCommand {
+    match keys.retention_ms() {
+        Some(_) => KeysCommand::AutoCompact { revision },
+        None => KeysCommand::Compact { revision },
+    }
 }
 
 #[cfg(test)]
@@ -227,12 +237,33 @@ mod tests {
         let put = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() }).encode();
         let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
         let mut compacted = Vec::new();
-        for _ in 0..(NOTES_MAX as u64 + 2) * NOTE_TICKS {
+        for _ in 0..62 * NOTE_TICKS {
             machine.apply(STAMP, &put);
             compacted.extend(leases.due(&machine.view()));
         }
         let after = |minutes: i64| KeysCommand::Compact { revision: 1 + minutes * NOTE_TICKS as i64 };
         assert_eq!(compacted, [after(1), after(2)]);
+    }
+
+    #[test]
+    fn history_is_kept_for_the_chosen_retention_and_with_zero_for_ever() {
+        let put = PutRequest { key: "a".into(), ..PutRequest::default() };
+        let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
+        let put = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() }).encode();
+        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
+        // Minute n has the revision n + 1.
+        let mut proposed = |ms: u64, minutes: u64| {
+            machine.apply(STAMP, &KeysCommand::SetRetention { ms, is_default: false }.encode());
+            let mut commands = Vec::new();
+            for _ in 0..minutes {
+                machine.apply(STAMP, &put);
+                commands.extend((0..NOTE_TICKS).flat_map(|_| leases.due(&machine.view())));
+            }
+            commands
+        };
+        assert_eq!(proposed(90 * NOTE_MS, 92), [KeysCommand::AutoCompact { revision: 3 }]);
+        assert_eq!(proposed(NOTE_MS / 2, 1), [KeysCommand::AutoCompact { revision: 93 }]);
+        assert_eq!(proposed(0, 70), []);
     }
 
     #[test]

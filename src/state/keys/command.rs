@@ -11,6 +11,8 @@
 //! transact       137 | the same as 129, where it is larger than other commands may be; since level 3
 //! set quota      138 | bytes u64 | is default u8; since level 4
 //! sweep          139; since level 4
+//! set retention  140 | milliseconds u64 | is default u8; since level 7
+//! auto-compact   141 | revision i64; since level 7
 //! ```
 //!
 //! Numbers are little-endian. Command codes start above the catalog's. A single put or delete is a transaction with one
@@ -36,11 +38,15 @@ const KIND_EXPIRE_LEASES: u8 = 136;
 const KIND_TRANSACT_LARGE: u8 = 137;
 const KIND_SET_QUOTA: u8 = 138;
 const KIND_SWEEP: u8 = 139;
+const KIND_SET_RETENTION: u8 = 140;
+const KIND_AUTO_COMPACT: u8 = 141;
 
 /// Since when a transaction may be larger than other commands.
 const LEVEL_OF_LARGE: Level = Level(3);
 /// The feature level that introduced the quota.
 pub const LEVEL_OF_QUOTA: Level = Level(4);
+/// The feature level that introduced the retention, and watches that resume after an automatic compaction.
+pub const LEVEL_OF_RETENTION: Level = Level(7);
 
 /// Leases that one command may end.
 pub const LEASES_EXPIRED_MAX: usize = 256;
@@ -78,6 +84,11 @@ pub enum KeysCommand {
     SetQuota { bytes: u64, is_default: bool },
     /// Frees the memory of some compacted versions. It has no visible effect.
     Sweep,
+    /// Sets how long the leader keeps history; zero: as long as the quota allows. A default does not replace an existing one.
+    /// From the first of these commands on, automatic compactions note what was deleted.
+    SetRetention { ms: u64, is_default: bool },
+    /// Like `Compact`, but a watch that has missed nothing can still resume from an earlier revision.
+    AutoCompact { revision: i64 },
 }
 
 /// What a transaction needs to be answered.
@@ -135,6 +146,12 @@ impl KeysCommand {
                 into.put_u8((*is_default).into());
             }
             KeysCommand::Sweep => into.put_u8(KIND_SWEEP),
+            KeysCommand::SetRetention { ms, is_default } => {
+                into.put_u8(KIND_SET_RETENTION);
+                into.put_u64_le(*ms);
+                into.put_u8((*is_default).into());
+            }
+            KeysCommand::AutoCompact { revision } => put(&mut into, KIND_AUTO_COMPACT, &[*revision]),
             KeysCommand::ExpireLeases { term, leases } => {
                 into.put_u8(KIND_EXPIRE_LEASES);
                 into.put_u64_le(term.0);
@@ -168,6 +185,10 @@ impl KeysCommand {
                 KeysCommand::SetQuota { bytes: reader.u64("quota")?, is_default: reader.flag("default")? }
             }
             KIND_SWEEP => KeysCommand::Sweep,
+            KIND_SET_RETENTION => {
+                KeysCommand::SetRetention { ms: reader.u64("retention")?, is_default: reader.flag("default")? }
+            }
+            KIND_AUTO_COMPACT => KeysCommand::AutoCompact { revision: reader.i64("revision")? },
             KIND_EXPIRE_LEASES => {
                 let term = Term(reader.u64("term")?);
                 let count = reader.count("leases", LEASES_EXPIRED_MAX, 16)?;
@@ -188,6 +209,7 @@ impl Command for KeysCommand {
             KIND_TRANSACT..=KIND_EXPIRE_LEASES => Some(Level(2)),
             KIND_TRANSACT_LARGE => Some(LEVEL_OF_LARGE),
             KIND_SET_QUOTA | KIND_SWEEP => Some(LEVEL_OF_QUOTA),
+            KIND_SET_RETENTION | KIND_AUTO_COMPACT => Some(LEVEL_OF_RETENTION),
             _ => None,
         }
     }

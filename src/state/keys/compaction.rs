@@ -1,4 +1,5 @@
-//! Compaction takes logarithmic time, however much history it discards.
+//! Compaction takes logarithmic time, however much history it discards. Only an automatic one goes through the
+//! deletions in it; see `retention`.
 //!
 //! Each change stores running totals of the garbage before it, so two lookups give the freed size. The map of changes frees
 //! its prefix in the background. Two things stay in memory until a *sweep*: compacted tombstones, and the versions that were
@@ -46,8 +47,23 @@ impl Add for Garbage {
 }
 
 impl Keys {
-    /// Discards the versions that were superseded by this revision.
+    /// A client's compaction, which cancels every watch from an earlier revision.
     pub(super) fn compact(&mut self, revision: i64) -> Result<(), KeysRejection> {
+        self.discard(revision)?;
+        self.forget_deletions();
+        Ok(())
+    }
+
+    /// A compaction that no client asked for.
+    pub(super) fn auto_compact(&mut self, revision: i64) -> Result<(), KeysRejection> {
+        let from = self.compacted;
+        self.discard(revision)?;
+        self.note_deletions(from);
+        Ok(())
+    }
+
+    /// Discards the versions that were superseded by this revision.
+    fn discard(&mut self, revision: i64) -> Result<(), KeysRejection> {
         if revision <= self.compacted {
             return Err(KeysRejection::Compacted);
         }

@@ -100,6 +100,43 @@ fn damaged_snapshots_are_refused() {
     histories::damaged_snapshots_are_refused::<KeysHistory>();
 }
 
+/// The same with automatic compactions, which note deletions once there is a retention.
+#[derive(Default)]
+struct AutoCompacted(KeysHistory);
+
+impl History for AutoCompacted {
+    type Machine = KeysMachine;
+
+    const PAUSE_MS: u64 = KeysHistory::PAUSE_MS;
+
+    fn machine() -> KeysMachine {
+        KeysMachine::default()
+    }
+
+    fn command(&mut self, rng: &mut StdRng, machine: &KeysMachine) -> Bytes {
+        let command = match any_command(rng, machine.view().revision()) {
+            KeysCommand::Compact { revision } if rng.gen_bool(0.9) => KeysCommand::AutoCompact { revision },
+            KeysCommand::LookAtLease { id } => KeysCommand::SetRetention { ms: id as u64, is_default: rng.gen() },
+            other => other,
+        };
+        command.encode()
+    }
+
+    fn check(&mut self, step: &Step<'_, KeysMachine>) {
+        self.0.check(step);
+    }
+}
+
+#[test]
+fn replicas_agree_on_the_deleted_prefixes() {
+    replicas_agree::<AutoCompacted>();
+}
+
+#[test]
+fn damaged_snapshots_with_deleted_prefixes_are_refused() {
+    histories::damaged_snapshots_are_refused::<AutoCompacted>();
+}
+
 /// What is to be kept of all changes that ever were, in order: what lies below the compacted revision, the changes since,
 /// and the bytes of both.
 fn kept(all: &[KeyValue], compacted: i64) -> (Vec<KeyValue>, Vec<KeyValue>, usize) {

@@ -45,7 +45,8 @@ impl SteppedState for Keys {
     }
 
     fn decide(&mut self, place: EntryStamp, command: KeysCommand) -> Decided {
-        let is_cleanup = matches!(command, KeysCommand::Compact { .. } | KeysCommand::Sweep);
+        let is_cleanup =
+            matches!(command, KeysCommand::Compact { .. } | KeysCommand::AutoCompact { .. } | KeysCommand::Sweep);
         let decided = self.apply(place, command).and_then(|decided| self.make_room().map(|()| decided));
         let (value, answer) = decided.map_err(Rejection::Keys)?;
         // Writers sweep more than they add, so memory stays bounded even if the leader proposes no sweeps.
@@ -58,7 +59,7 @@ impl SteppedState for Keys {
     /// Without a quota, a refusal compacts all history, as it does on replicas that run an older release.
     fn refused(&mut self, rejection: Rejection) {
         if self.quota.is_none() && rejection == Rejection::Keys(KeysRejection::NoSpace) {
-            let _ = self.compact(self.revision()); // refused if there is none
+            let _ = self.auto_compact(self.revision()); // refused if there is none
         }
     }
 
@@ -120,6 +121,8 @@ impl Keys {
             KeysCommand::ExpireLeases { term, leases } => self.expire(place.term, term, &leases),
             KeysCommand::SetQuota { bytes, is_default } => self.set_quota(bytes, is_default),
             KeysCommand::Sweep => {}
+            KeysCommand::SetRetention { ms, is_default } => self.set_retention(ms, is_default),
+            KeysCommand::AutoCompact { revision } => self.auto_compact(revision)?,
         }
         Ok((told, Bytes::new()))
     }

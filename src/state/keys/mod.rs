@@ -10,6 +10,7 @@
 //! - `version`: one version of a key.
 //! - `quota`: the size and its limit.
 //! - `compaction`: discards history.
+//! - `retention`: how long history is kept, and which watches may resume from before it.
 //! - `range`: selects and sorts the keys of a request.
 //! - `transaction`: compares, reads and writes at one revision.
 //! - [`leases`]: grants, renews and expires leases.
@@ -27,6 +28,7 @@ pub mod machine;
 mod proposals;
 mod quota;
 mod range;
+mod retention;
 mod snapshot;
 pub(crate) mod store;
 mod transaction;
@@ -41,9 +43,10 @@ mod tests;
 pub use balsa_common::wire::etcd::etcdserverpb::{
     request_op::Request as TxnOperation, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-pub use command::{KeysCommand, LEVEL_OF_QUOTA};
+pub use command::{KeysCommand, LEVEL_OF_QUOTA, LEVEL_OF_RETENTION};
 pub use leases::{Lease, LeaseStanding};
 pub use machine::KeysMachine;
 pub use range::KeyRange;
+pub use retention::RETENTION_MS_DEFAULT;
 pub use store::{Change, Keys};
 pub use version::{ChangeId, Version};

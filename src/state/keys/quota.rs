@@ -103,7 +103,7 @@ impl Keys {
             if kept == 0 || self.live_bytes() > self.limit_bytes() {
                 return Err(KeysRejection::NoSpace);
             }
-            self.compact(self.compacted + (kept / 32).max(1))?;
+            self.auto_compact(self.compacted + (kept / 32).max(1))?;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 use super::leases::Lease;
 use super::loader::KeysBuilder;
 use super::range::KeyRange;
+use super::retention::PREFIXES_LEN_MAX;
 use super::store::{Keys, LEASE_BYTES};
 use super::version::Version;
 use super::versioned;
@@ -26,12 +27,16 @@ pub(super) const SECTIONS: Sections<Keys, KeysBuilder> = Sections::new(&[
     Section::new(2, 8 + 1, Keys::encode_quota, |builder, reader| builder.keys.decode_quota(reader)),
     Section::list(3, Keys::lease_items, |builder, reader| builder.keys.decode_lease(reader)),
     Section::list(4, Keys::version_items, KeysBuilder::decode_version),
+    Section::new(5, 8 + 8, Keys::encode_retention, |builder, reader| builder.keys.decode_retention(reader)),
+    Section::list(6, Keys::deleted_prefix_items, |builder, reader| builder.keys.decode_deleted_prefix(reader)),
 ]);
 
 // For a state that is stored in bases. Each item adds a head to the bytes that it counts for, and a lease is the smallest.
 // A version adds one more byte, which its key makes up for. One byte stays for the tag of the machine.
-const _: () =
-    assert!(SECTIONS.len_max() + KEYS_BYTES_MAX / LEASE_BYTES * (HEAD_LEN + LEASE_BYTES) < SNAPSHOT_BYTES_MAX);
+const _: () = assert!(
+    SECTIONS.len_max() + PREFIXES_LEN_MAX + KEYS_BYTES_MAX / LEASE_BYTES * (HEAD_LEN + LEASE_BYTES)
+        < SNAPSHOT_BYTES_MAX
+);
 
 /// Numbers that are only ever counted up stay below this; a snapshot that holds a higher one is none of ours.
 const COUNTER_MAX: i64 = 1 << 62;

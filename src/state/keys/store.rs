@@ -8,6 +8,7 @@ use super::compaction::Garbage;
 use super::leases::Lease;
 use super::quota::Size;
 use super::range::KeyRange;
+use super::retention::Retention;
 use super::version::{ChangeId, Version};
 use crate::form::Form;
 use balsa_common::ids::{Term, TimestampMs};
@@ -53,6 +54,7 @@ pub struct Keys {
     /// The last term in which a command was applied, and the log's time at its first one.
     pub(super) term: (Term, TimestampMs),
     pub(super) quota: Option<u64>,
+    pub(super) retention: Option<Retention>,
     /// See `StateMachine::is_large`.
     pub(super) is_large: bool,
     /// The newest version of each key that exists.
@@ -88,6 +90,7 @@ impl Default for Keys {
             steps: 0,
             term: (Term::ZERO, TimestampMs::ZERO),
             quota: None,
+            retention: None,
             is_large: false,
             live: SharedMap::default(),
             deleted: SharedMap::default(),

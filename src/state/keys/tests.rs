@@ -5,6 +5,7 @@ mod loading;
 mod model;
 mod quota;
 mod requests;
+mod retention;
 pub(super) mod snapshots;
 
 use super::{KeysCommand, KeysMachine};

@@ -1,4 +1,4 @@
-//! The quota of the keys: its default, and an operator's changes.
+//! The quota of the keys and the retention of their history: the defaults, and an operator's changes.
 //!
 //! The leader proposes the default once the cluster supports quotas. A node that is asked to write much before then
 //! proposes it too. That is safe, because a default never replaces a quota.
@@ -14,7 +14,7 @@ use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
 use balsa_common::memory_limit;
 use balsa_state::catalog::TopicKind;
-use balsa_state::keys::KeysCommand;
+use balsa_state::keys::{KeysCommand, LEVEL_OF_RETENTION, RETENTION_MS_DEFAULT};
 use futures::future::join_all;
 use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,12 +43,17 @@ impl LeaderTask for DefaultQuota {
             let _ = self.0.keys().propose_default_quota(leadership.group).await;
             // the next tick retries
         }
+        let lacks_retention = self.0.keys().applied_keys().is_some_and(|keys| keys.retention_ms().is_none());
+        if let Some(leadership) = led.filter(|_| lacks_retention && tick.catalog.supports(LEVEL_OF_RETENTION)) {
+            let change = KeysCommand::SetRetention { ms: RETENTION_MS_DEFAULT, is_default: true }.change();
+            let _ = self.0.replicate(KEYS, leadership.group, change).await;
+        }
         Next::OnChange { earliest: TICK, latest: Duration::from_secs(1) }
     }
 }
 
 impl KeyStore<'_> {
-    /// Gives keys that this node leads their default quota. Runs until the node stops.
+    /// Gives keys that this node leads their default quota and retention. Runs until the node stops.
     #[must_use]
     pub fn set_default_keys_quota(self) -> BoxFuture<'static, ()> {
         Box::pin(leader_task::run(self.router.clone(), DefaultQuota(self.service.clone())))
@@ -102,6 +107,23 @@ impl LocalKeys {
         check(bytes, is_forced, &size, self.service.keys().smallest_memory().await).map_err(Cause::Invalid)?;
         let change = self.change(KeysCommand::SetQuota { bytes, is_default: false }.change());
         self.service.access().audited(format!("set the quota of the keys to {bytes} bytes"), change).await?;
+        Ok(KeysSize::of(&self.local()))
+    }
+
+    /// How long history is kept, as this node knows it; zero: as long as the quota allows.
+    #[must_use]
+    pub fn retention_ms(&self) -> u64 {
+        self.local().retention_ms().unwrap_or(RETENTION_MS_DEFAULT)
+    }
+
+    /// Sets how long history is kept.
+    ///
+    /// # Errors
+    /// If the caller may not, or some nodes don't support that; `Unknown` if it may have happened.
+    pub async fn set_retention(&self, ms: u64) -> Result<KeysSize, ServiceError> {
+        self.service.access().permit_administration(Operation::AlterConfigs)?;
+        let change = self.change(KeysCommand::SetRetention { ms, is_default: false }.change());
+        self.service.access().audited(format!("set the retention of the keys' history to {ms} ms"), change).await?;
         Ok(KeysSize::of(&self.local()))
     }
 
@@ -190,7 +212,26 @@ mod tests {
         for _ in 0..2 {
             DefaultQuota(stub.service.clone()).tick(&Tick::now(&stub.router)).await;
         }
-        assert_eq!(stub.proposed(GROUP).len(), 1);
+        assert_eq!(stub.proposed(GROUP).len(), 2);
         assert!(stub.keys().await.local().quota().is_some());
+        assert_eq!(stub.keys().await.local().retention_ms(), Some(RETENTION_MS_DEFAULT));
+    }
+
+    #[tokio::test]
+    async fn the_leader_proposes_no_retention_below_its_feature_level() {
+        let stub = ServingNode::at(3, Level(6)).await;
+        stub.create_keys(3);
+        stub.host(GROUP, TopicKind::Keys);
+        DefaultQuota(stub.service.clone()).tick(&Tick::now(&stub.router)).await;
+        assert_eq!(stub.keys().await.local().retention_ms(), None);
+    }
+
+    #[tokio::test]
+    async fn an_operator_sets_the_retention() {
+        let stub = ServingNode::with_keys(1).await;
+        let keys = stub.keys().await;
+        assert_eq!(keys.retention_ms(), RETENTION_MS_DEFAULT);
+        keys.set_retention(0).await.unwrap();
+        assert_eq!(keys.retention_ms(), 0);
     }
 }
