@@ -147,6 +147,7 @@ fn an_option_that_another_would_make_void_is_refused() {
         ("bench append", &["--unary --stream", "--linger 1 --batch 2", "--linger 1 --unary"]),
         ("bench latency", &["--rate 1", "--clients 2"]),
         ("backup list b", &["--keep 1d"]),
+        ("kv quota --retention 0", &["1GiB", "--force"]),
     ] {
         assert!(parse(line).is_ok(), "{line}");
         options.iter().for_each(|option| assert!(parse(&format!("{line} {option}")).is_err(), "{line} {option}"));

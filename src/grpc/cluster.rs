@@ -8,7 +8,7 @@ use balsa_common::telemetry::chain;
 use balsa_common::wire::{self, cluster_client::ClusterClient};
 use balsa_server::hop::is_passed_on;
 use balsa_server::rpc::Reply;
-use balsa_server::service::{KeysAt, Problem, VerifyAnswer, VerifyRequest};
+use balsa_server::service::{Cause, KeysAt, Problem, ServiceError, VerifyAnswer, VerifyRequest};
 use balsa_server::survey::{survey, Survey};
 use futures::stream::BoxStream;
 use futures::StreamExt;
@@ -75,11 +75,16 @@ impl wire::cluster_server::Cluster for GrpcService {
                 return hop.call(request, call).await?;
             }
         };
-        let size = match request.bytes {
-            Some(bytes) => keys.set_quota(bytes, request.force).await?,
-            None => keys.size().await?,
+        let size = match (request.bytes, request.retention_ms) {
+            (Some(bytes), None) => keys.set_quota(bytes, request.force).await?,
+            (None, Some(ms)) => keys.set_retention(ms).await?,
+            (None, None) => keys.size().await?,
+            (Some(_), Some(_)) => {
+                let both = Cause::Invalid("set the quota and the retention in separate requests".into());
+                return Err(ServiceError::from(both).into());
+            }
         };
-        Ok(Response::new(size.into()))
+        Ok(Response::new(wire::KeysUsage { retention_ms: Some(keys.retention_ms()), ..wire::KeysUsage::from(size) }))
     }
 
     async fn verify(&self, request: Request<wire::VerifyRequest>) -> Reply<wire::VerifyResponse> {

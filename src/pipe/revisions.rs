@@ -42,7 +42,7 @@ async fn revision(keys: &Keys, key: &Bytes) -> Result<i64, Failure> {
 
 async fn recreate_unused(client: &Client, key: &Bytes, first_revision: i64) -> Result<(), Failure> {
     let keys = client.keys();
-    let quota = keys.quota().await?.quota_bytes;
+    let before = keys.quota().await?;
     // The deletion takes no condition, so the check comes immediately before it.
     if revision(&keys, key).await? != first_revision {
         return Ok(());
@@ -51,8 +51,12 @@ async fn recreate_unused(client: &Client, key: &Bytes, first_revision: i64) -> R
         Err(error) if error.reason() != Some(Reason::UnknownTopic) => return Err(error.into()),
         _ => {}
     }
-    if keys.quota().await?.quota_bytes != quota {
-        keys.set_quota(quota, true).await?;
+    let after = keys.quota().await?;
+    if after.quota_bytes != before.quota_bytes {
+        keys.set_quota(before.quota_bytes, true).await?;
+    }
+    if let Some((retention, _)) = before.retention.zip(after.retention).filter(|(before, after)| before != after) {
+        keys.set_retention(retention).await?;
     }
     Ok(())
 }

@@ -42,7 +42,12 @@ pub struct Reports {
 
 impl From<KeysSize> for wire::KeysUsage {
     fn from(size: KeysSize) -> wire::KeysUsage {
-        wire::KeysUsage { quota_bytes: size.limit_bytes, used_bytes: size.bytes, live_bytes: size.live_bytes }
+        wire::KeysUsage {
+            quota_bytes: size.limit_bytes,
+            used_bytes: size.bytes,
+            live_bytes: size.live_bytes,
+            retention_ms: None,
+        }
     }
 }
 

@@ -175,7 +175,10 @@ async fn look(client: &mut Client, own: &Own) {
 async fn change_quota(client: &mut Client) {
     let changed = if client.rng.gen_bool(0.7) { KEYS_QUOTA_BYTES_MIN } else { KEYS_QUOTA_BYTES_MAX };
     for bytes in [Some(changed), None, Some(KEYS_QUOTA_BYTES_DEFAULT)] {
-        let (node, request) = (client.node(), sent(wire::KeysQuotaRequest { bytes, force: client.rng.gen() }));
+        // No run lasts this long, so `Shared::compacted` need not know of it.
+        let retention_ms = (bytes.is_none() && client.rng.gen_bool(0.5)).then_some(24 * 3_600_000);
+        let request = sent(wire::KeysQuotaRequest { bytes, force: client.rng.gen(), retention_ms });
+        let node = client.node();
         client.began("operation.keys-quota", &[bytes.unwrap_or_default()]);
         if let Ok(usage) = ask(client, stubs::cluster(node).keys_quota(request)).await {
             let fits = usage.live_bytes <= usage.used_bytes && usage.used_bytes <= usage.quota_bytes;

@@ -5,6 +5,7 @@ use crate::{ClientError, Outcome, Reason, Repeat};
 use balsa_common::wire::etcd::etcdserverpb::RangeRequest;
 use balsa_common::wire::{cluster_client::ClusterClient, KeysQuotaRequest};
 use bytes::Bytes;
+use std::time::Duration;
 
 /// The most keys in a page, or in a part of a deletion.
 const PAGE_KEYS_MAX: u32 = 10_000;
@@ -22,6 +23,8 @@ pub struct KeysQuota {
     pub used_bytes: u64,
     /// Current keys and leases.
     pub live_bytes: u64,
+    /// How long history is kept; zero: as long as the quota allows. `None` if the server is too old to report it.
+    pub retention: Option<Duration>,
 }
 
 /// Reads a range of any size at one revision.
@@ -114,15 +117,35 @@ impl Keys {
     /// # Errors
     /// If the quota is out of bounds or below the current keys, or the caller may not configure the cluster.
     pub async fn set_quota(&self, bytes: u64, force: bool) -> Result<KeysQuota, ClientError> {
-        self.ask_quota(KeysQuotaRequest { bytes: Some(bytes), force }).await
+        self.ask_quota(KeysQuotaRequest { bytes: Some(bytes), force, retention_ms: None }).await
+    }
+
+    /// Sets how long history is kept, like etcd's `--auto-compaction-retention`. Zero keeps it as long as the quota allows.
+    ///
+    /// # Errors
+    /// If the cluster is below feature level 7, or the caller may not configure it.
+    pub async fn set_retention(&self, retention: Duration) -> Result<KeysQuota, ClientError> {
+        let retention_ms = Some(u64::try_from(retention.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
+        let quota = self.ask_quota(KeysQuotaRequest { retention_ms, ..KeysQuotaRequest::default() }).await?;
+        if quota.retention.is_none() {
+            let message = "the server cannot set the retention of history; upgrade all nodes first".to_owned();
+            return Err(ClientError::refusal(Reason::Unimplemented, message, 0, 0));
+        }
+        Ok(quota)
     }
 
     async fn ask_quota(&self, request: KeysQuotaRequest) -> Result<KeysQuota, ClientError> {
         let call = |channel, request| async move { ClusterClient::new(channel).keys_quota(request).await };
         // A refusal can take seconds. After a retry, it would no longer prove that nothing has changed.
-        let repeat = if request.bytes.is_some() { Repeat::Harmful } else { Repeat::Harmless };
+        let is_change = request.bytes.is_some() || request.retention_ms.is_some();
+        let repeat = if is_change { Repeat::Harmful } else { Repeat::Harmless };
         let usage = self.client.call(None, repeat, request, call).await?;
-        Ok(KeysQuota { quota_bytes: usage.quota_bytes, used_bytes: usage.used_bytes, live_bytes: usage.live_bytes })
+        Ok(KeysQuota {
+            quota_bytes: usage.quota_bytes,
+            used_bytes: usage.used_bytes,
+            live_bytes: usage.live_bytes,
+            retention: usage.retention_ms.map(Duration::from_millis),
+        })
     }
 }
 

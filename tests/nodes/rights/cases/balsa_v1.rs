@@ -173,6 +173,7 @@ fn cluster() -> Vec<Case> {
         grpc("/balsa.v1.Cluster/Ping", json!({})).needs(DESCRIBE_CLUSTER).shows("clock"),
         grpc("/balsa.v1.Cluster/KeysQuota", json!({})).needs(&[]),
         grpc("/balsa.v1.Cluster/KeysQuota", json!({"bytes": 1 << 30, "force": true})).needs(&["alter-configs cluster"]),
+        grpc("/balsa.v1.Cluster/KeysQuota", json!({"retention_ms": 3_600_000})).needs(&["alter-configs cluster"]),
         grpc(
             "/balsa.v1.Quotas/SetQuota",
             json!({"quota": {"user": {"name": "slowed"}, "consume_bytes_per_second": 1}}),
