@@ -1,7 +1,9 @@
 //! etcd's JSON gateway over plain HTTP, for programs without gRPC.
 //!
 //! Each path maps to a call. The gateway converts the JSON request to protobuf, calls the normal service, and converts
-//! the response back. Streaming calls return one object per line.
+//! the response back. Streaming calls return one object per line. [`websocket`] serves the same calls over WebSocket.
+
+mod websocket;
 
 use super::errors::{refusal, to_status};
 use axum::body::Body as HttpBody;
@@ -23,7 +25,7 @@ use balsa_server::rpc::transport::Routes;
 use balsa_server::rpc::Entrance;
 use balsa_server::service::table;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt};
 use http_body::Frame;
 use http_body_util::{BodyExt, Limited, StreamBody};
 use prost::Message;
@@ -184,6 +186,9 @@ async fn answer(State(gateway): State<Gateway>, request: Request) -> Response {
     let Some(method) = CALLS.get(&path).cloned() else {
         return failed(&Status::not_found("Not Found"));
     };
+    if websocket::is_requested(&request) {
+        return websocket::accept(gateway, method, request.into_parts().0).unwrap_or_else(|status| failed(&status));
+    }
     if request.method() != Method::POST {
         return failed(&Status::unimplemented("Method Not Allowed"));
     }
@@ -196,30 +201,38 @@ async fn answer(State(gateway): State<Gateway>, request: Request) -> Response {
 
 /// Makes a call out of a request's JSON, and JSON out of its answer.
 async fn call(gateway: Gateway, method: &MethodDescriptor, request: Request) -> Result<Response, Status> {
-    let Gateway { entrance, mut services } = gateway;
-    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    let (mut head, body) = request.into_parts();
+    let (head, body) = request.into_parts();
     let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await;
     let body = body.map_err(|error| Status::invalid_argument(error.to_string()))?.to_bytes();
-    let messages = parse(&entrance, &head, &path, method.input(), body).await?;
+    let messages = parse(&gateway.entrance, &head, method, body).await?;
     // A stream that says no more is no end of it, as when a client of gRPC closes its side.
-    let messages = stream::iter(messages).map(|message| Ok::<_, Infallible>(Frame::data(message)));
+    let messages = stream::iter(messages).boxed();
+    respond(gateway.services, &head, method, messages).await
+}
+
+/// Makes the call with these messages. Each frame of the response's body is one JSON object.
+async fn respond(
+    mut services: Routes,
+    head: &Parts,
+    method: &MethodDescriptor,
+    messages: BoxStream<'static, Bytes>,
+) -> Result<Response, Status> {
     let call = http::Request::builder()
         .method(Method::POST)
         .version(Version::HTTP_2)
-        .uri(path)
+        .uri(grpc_path(method))
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
-        .body(Body::new(StreamBody::new(messages)));
+        .body(grpc_body(messages));
     let mut call = call.map_err(|error| Status::internal(error.to_string()))?;
-    if let Some(arrival) = head.extensions.remove::<Arrival>() {
-        call.extensions_mut().insert(arrival);
+    if let Some(arrival) = head.extensions.get::<Arrival>() {
+        call.extensions_mut().insert(arrival.clone());
     }
-    if let Some(authorization) = head.headers.remove(AUTHORIZATION) {
-        call.headers_mut().insert(AUTHORIZATION, authorization);
+    if let Some(authorization) = head.headers.get(AUTHORIZATION) {
+        call.headers_mut().insert(AUTHORIZATION, authorization.clone());
     }
-    if let Some(requires_leader) = head.headers.remove("grpc-metadata-hasleader") {
-        call.headers_mut().insert("hasleader", requires_leader);
+    if let Some(requires_leader) = head.headers.get("grpc-metadata-hasleader") {
+        call.headers_mut().insert("hasleader", requires_leader.clone());
     }
     let Ok(answer) = services.call(call).await;
     if let Some(status) = failure(answer.headers()) {
@@ -248,15 +261,23 @@ async fn call(gateway: Gateway, method: &MethodDescriptor, request: Request) -> 
     Ok(([(CONTENT_TYPE, "application/json")], lines).into_response())
 }
 
+fn grpc_path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
+fn grpc_body(messages: BoxStream<'static, Bytes>) -> Body {
+    Body::new(StreamBody::new(messages.map(|message| Ok::<_, Infallible>(Frame::data(message)))))
+}
+
 /// A large text is parsed only for a caller that may make the call, and not on a network thread. The call itself
 /// authenticates the caller of any text.
 async fn parse(
     entrance: &Entrance,
     head: &Parts,
-    path: &str,
-    kind: MessageDescriptor,
+    method: &MethodDescriptor,
     text: Bytes,
 ) -> Result<Vec<Bytes>, Status> {
+    let kind = method.input();
     let bytes = text.len();
     let (Some(service), Some(arrival)) =
         (entrance.service().filter(|_| bytes > SMALL_CLAIM_BYTES), head.extensions.get::<Arrival>())
@@ -265,7 +286,7 @@ async fn parse(
     };
     let authorization = head.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     let service = service.access().enter(arrival, None, authorization).await.map_err(to_status)?;
-    service.access().admit_request(path).map_err(to_status)?;
+    service.access().admit_request(&grpc_path(method)).map_err(to_status)?;
     service.compute(bytes, move || messages(&kind, &text)).await.map_err(to_status)?
 }
 

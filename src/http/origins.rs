@@ -125,7 +125,8 @@ fn has_own_origin(head: &Parts) -> bool {
 /// Whether a read-only page may send this request. `console` checks its own calls.
 fn is_read(head: &Parts) -> bool {
     let path = head.uri.path();
-    head.method.is_safe()
+    // A WebSocket begins with a GET, whatever its call does.
+    (head.method.is_safe() && !head.headers.contains_key(header::UPGRADE))
         || ["/token", "/sign-on", "/v3/kv/range"].contains(&path)
         || path.starts_with("/console/")
         || path.starts_with("/compatibility/")

@@ -151,6 +151,15 @@ async fn a_page_is_the_nodes_own_by_scheme_and_name_and_tls_vouches_for_any_name
 }
 
 #[tokio::test]
+async fn a_read_only_page_opens_no_websocket() {
+    let origins = Origins::new(Vec::new(), &[]).with_read_only_page(true);
+    let http = Http::new(Entrance::default(), Arc::default(), origins);
+    let headers = [("host", "127.0.0.1"), ("origin", "http://127.0.0.1"), ("upgrade", "websocket")];
+    assert_eq!(http.ask(Proof::Plain, "GET /v3/kv/put", &headers).await.status(), 403);
+    assert_eq!(http.ask(Proof::Plain, "GET /healthz", &headers[..2]).await.status(), 200);
+}
+
+#[tokio::test]
 async fn answers_have_the_headers_that_browsers_go_by() {
     let http = on_loopback(Entrance::default());
     for (line, name, value) in [

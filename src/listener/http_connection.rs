@@ -1,4 +1,6 @@
 //! A connection as the HTTP server uses it: `authority` corrects what is read, and refusals in what is written are logged.
+//!
+//! tonic does not support upgrades: it drops a connection after status 101. So an upgraded one is handed over at that point.
 
 use super::authority::AuthorityFilter;
 use super::frames::PREFACE;
@@ -16,7 +18,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
 pub(super) struct HttpConnection {
-    connection: Connection<Stream>,
+    /// `None` only while this is dropped.
+    connection: Option<Connection<Stream>>,
+    arrival: Arrival,
     /// `None` once it is not needed.
     filter: Option<AuthorityFilter>,
     /// The filter's output that the server has not read yet.
@@ -29,15 +33,25 @@ pub(super) struct HttpConnection {
 
 impl HttpConnection {
     pub fn new(connection: Connection<Stream>, unreadable: Arc<Unreadable>) -> HttpConnection {
-        let required = if connection.arrival().is_from_node() { PREFACE } else { &[] };
+        let arrival = connection.arrival();
+        let required = if arrival.is_from_node() { PREFACE } else { &[] };
         let (filtered, resets) = Default::default();
-        HttpConnection { connection, filter: Some(AuthorityFilter::default()), filtered, required, resets, unreadable }
+        let filter = Some(AuthorityFilter::default());
+        HttpConnection { connection: Some(connection), arrival, filter, filtered, required, resets, unreadable }
+    }
+
+    fn connection(&mut self) -> Pin<&mut Connection<Stream>> {
+        Pin::new(self.connection.as_mut().expect("it has not been dropped"))
     }
 
     fn poll_filtered(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.arrival.is_upgraded() {
+            // What follows belongs to the next protocol. The server only has to write its response.
+            return Poll::Pending;
+        }
         while self.filtered.is_empty() {
             let before = buffer.filled().len();
-            ready!(Pin::new(&mut self.connection).poll_read(context, buffer))?;
+            ready!(self.connection().poll_read(context, buffer))?;
             let input = &buffer.filled()[before..];
             let Some(filter) = self.filter.as_mut().filter(|_| !input.is_empty()) else { return Poll::Ready(Ok(())) };
             let (expected, required) = self.required.split_at(input.len().min(self.required.len()));
@@ -59,7 +73,7 @@ impl HttpConnection {
     }
 
     fn log(&self, error: &io::Error) {
-        self.unreadable.tell(self.connection.arrival().host(), error);
+        self.unreadable.tell(self.arrival.host(), error);
     }
 
     fn observe(&mut self, parts: &[IoSlice<'_>], written: io::Result<usize>) -> io::Result<usize> {
@@ -72,6 +86,14 @@ impl HttpConnection {
             }
         }
         written
+    }
+}
+
+impl Drop for HttpConnection {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.take() {
+            self.arrival.finish_upgrade(Box::new(connection));
+        }
     }
 }
 
@@ -91,7 +113,7 @@ impl AsyncRead for HttpConnection {
 
 impl AsyncWrite for HttpConnection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.connection).poll_write(context, bytes));
+        let written = ready!(self.connection().poll_write(context, bytes));
         Poll::Ready(self.observe(&[IoSlice::new(bytes)], written))
     }
 
@@ -100,20 +122,20 @@ impl AsyncWrite for HttpConnection {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.connection).poll_write_vectored(context, parts));
+        let written = ready!(self.connection().poll_write_vectored(context, parts));
         Poll::Ready(self.observe(parts, written))
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.connection.is_write_vectored()
+        self.connection.as_ref().is_some_and(|connection| connection.is_write_vectored())
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_flush(context)
+        self.connection().poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_shutdown(context)
+        self.connection().poll_shutdown(context)
     }
 }
 
@@ -121,6 +143,6 @@ impl Connected for HttpConnection {
     type ConnectInfo = Arrival;
 
     fn connect_info(&self) -> Arrival {
-        self.connection.arrival()
+        self.arrival.clone()
     }
 }

@@ -3,6 +3,7 @@
 mod hops;
 mod lifetimes;
 mod surveys;
+mod upgrades;
 
 use super::*;
 use balsa_common::dial::{self, Stream};

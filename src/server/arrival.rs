@@ -7,7 +7,9 @@ use crate::service::Unproven;
 use balsa_common::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
 
 /// Streams of one HTTP/2 connection that may wait for memory. Each leaves a quarter of the connection's window unread, so
 /// four would block the streams whose memory they wait for.
@@ -41,6 +43,11 @@ pub enum Proof {
     Node,
 }
 
+/// The bytes of a connection, in both directions.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
+
 /// Cheap to clone. Each request of HTTP and gRPC has that of its connection among its extensions.
 #[derive(Clone, Debug)]
 pub struct Arrival(Arc<Facts>);
@@ -57,6 +64,8 @@ struct Facts {
     account: Account,
     /// Each stream that waits for memory has a clone.
     waiting: Arc<()>,
+    /// Set once a request has switched the connection to another protocol.
+    upgrade: OnceLock<mpsc::Sender<Box<dyn Duplex>>>,
 }
 
 impl Arrival {
@@ -107,6 +116,7 @@ impl Arrival {
             channels,
             account,
             waiting,
+            upgrade: OnceLock::new(),
         }))
     }
 
@@ -171,6 +181,26 @@ impl Arrival {
     #[must_use]
     pub fn stays(&self) -> bool {
         self.0.stays.load(Ordering::Relaxed)
+    }
+
+    /// Takes an HTTP/1 connection over. The caller must respond with status 101, and receives the connection after that.
+    #[must_use]
+    pub fn upgrade(&self) -> mpsc::Receiver<Box<dyn Duplex>> {
+        let (sender, receiver) = mpsc::channel(1);
+        self.0.upgrade.get_or_init(|| sender);
+        receiver
+    }
+
+    #[must_use]
+    pub fn is_upgraded(&self) -> bool {
+        self.0.upgrade.get().is_some()
+    }
+
+    /// Gives the connection to the caller of [`Arrival::upgrade`]. Without one, it is closed.
+    pub fn finish_upgrade(&self, connection: Box<dyn Duplex>) {
+        if let Some(sender) = self.0.upgrade.get() {
+            let _ = sender.try_send(connection);
+        }
     }
 
     /// Lets a connection last while rights are on: a user has proved its name over it.

@@ -16,6 +16,7 @@ mod maintenance;
 mod resends;
 mod rights;
 mod watches;
+mod websocket;
 
 use super::Etcd;
 use balsa_common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest};
