@@ -40,15 +40,22 @@ pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, TcpList
 }
 
 /// Binds an address, but refuses connections until [`listen`].
+///
+/// Until it listens, a socket with `SO_REUSEADDR` shares its port with any other that has the option. So the option is
+/// set only while it is needed: to bind and to listen beside the closed connections of an earlier run.
 pub(super) fn reserve(address: SocketAddr) -> io::Result<socket2::Socket> {
     let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
-    socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
+    if socket.bind(&address.into()).is_err() {
+        socket.set_reuse_address(true)?;
+        socket.bind(&address.into())?;
+        socket.set_reuse_address(false)?;
+    }
     Ok(socket)
 }
 
 pub(super) fn listen(socket: socket2::Socket) -> io::Result<TcpListener> {
+    socket.set_reuse_address(true)?;
     socket.listen(LISTEN_QUEUE_LEN)?;
     TcpListener::from_std(socket.into())
 }

@@ -245,6 +245,20 @@ async fn an_address_that_is_taken_is_named_with_its_port_and_so_is_a_server_that
 }
 
 #[tokio::test]
+async fn a_reserved_port_cannot_be_taken_also_after_a_restart() {
+    let mut address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut earlier_connections = Vec::new();
+    for _run in 0..2 {
+        let reserved = crate::serving::reserve(address).unwrap();
+        address = reserved.local_addr().unwrap().as_socket().unwrap();
+        assert!(std::net::TcpListener::bind(address).is_err());
+        let listener = crate::serving::listen(reserved).unwrap();
+        let client = tokio::net::TcpStream::connect(address).await.unwrap();
+        earlier_connections.push((client, listener.accept().await.unwrap().0));
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_starts_has_another_server_answer_etcds_clients_and_no_others() {
     use balsa_common::wire::etcd::etcdserverpb::{kv_client::KvClient, RangeRequest};
     use balsa_common::wire::{cluster_client::ClusterClient, StatusRequest};
