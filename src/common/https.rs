@@ -88,6 +88,22 @@ fn escape_login(proxy: &str) -> String {
     format!("{scheme}://{}@{host}", String::from_iter(login.bytes().map(escape)))
 }
 
+/// An entry of `NO_PROXY` in the matcher's form. That has no ports, brackets or wildcards, and its `*` omits IP addresses.
+fn to_exception(entry: &str) -> &str {
+    if let Some((address, _port)) = entry.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        return address;
+    }
+    let host = match entry.split_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => entry,
+    };
+    match host.strip_prefix('*') {
+        Some("") => "*,0.0.0.0/0,::/0",
+        Some(domain) if domain.starts_with('.') => domain,
+        _ => host,
+    }
+}
+
 impl Route {
     fn new(proxy: Option<String>, exceptions: Option<String>) -> Result<Route, String> {
         let proxy = proxy.as_deref().map(escape_login);
@@ -96,13 +112,8 @@ impl Route {
         if proxy.is_some() && parsed.is_none_or(|it| it.uri().scheme_str() != Some("http")) {
             return Err("BALSA_PROXY must be of the form http://[USER:PASSWORD@]HOST:PORT".into());
         }
-        // The matcher takes neither spaces nor ports, and its `*` omits IP addresses.
         let exceptions = exceptions.unwrap_or_default();
-        let hosts = exceptions.split([',', ' ']).filter(|it| !it.is_empty()).map(|entry| match entry.split_once(':') {
-            Some((host, port)) if port.parse::<u16>().is_ok() => host,
-            _ if entry == "*" => "*,0.0.0.0/0,::/0",
-            _ => entry,
-        });
+        let hosts = exceptions.split([',', ' ']).filter(|it| !it.is_empty()).map(to_exception);
         Ok(Route { tcp: tcp_connector(), proxies: Arc::new(builder().no(Vec::from_iter(hosts).join(",")).build()) })
     }
 }
@@ -132,6 +143,22 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::TcpListener;
+
+    #[test]
+    fn an_exception_may_have_a_wildcard_a_port_or_brackets() {
+        for (exceptions, host, is_proxied) in [
+            ("*.example.org", "login.example.org", false),
+            ("other, *.example.org:443", "a.login.EXAMPLE.org", false),
+            ("*.example.org", "login.bad-example.org", true),
+            ("[::1]:443", "[::1]", false),
+            ("::1", "[::1]", false),
+            ("[::1]", "[::2]", true),
+        ] {
+            let route = Route::new(Some("http://127.0.0.1:1".into()), Some(exceptions.into())).unwrap();
+            let server: Uri = format!("https://{host}").parse().unwrap();
+            assert_eq!(route.proxies.intercept(&server).is_some(), is_proxied, "{exceptions} {host}");
+        }
+    }
 
     #[tokio::test]
     async fn only_https_to_hosts_that_are_no_exception_goes_through_the_proxy() {
