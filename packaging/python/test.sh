@@ -12,3 +12,7 @@ venv/bin/pip install --quiet --disable-pip-version-check "$wheel" pytest conflue
 venv/bin/balsa --version
 # Nothing is on the path: neither Rust, nor another balsa, nor the virtual environment.
 env -i PATH=/nonexistent TMPDIR="$scratch" venv/bin/pytest --quiet --strict-markers -W error -p pytester tests
+
+# pytest loads the plugin in every run, also an old pytest. Its own warnings on a new Python are not ours.
+venv/bin/pip install --quiet --disable-pip-version-check pytest==6.2.5
+env -i PATH=/nonexistent TMPDIR="$scratch" venv/bin/pytest --quiet -p pytester tests -k keeps_its_data

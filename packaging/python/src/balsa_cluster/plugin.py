@@ -1,4 +1,7 @@
-"""The pytest plugin: the fixture `balsa_cluster`, its marker, and the faults and logs in the report of a failed test."""
+"""The pytest plugin: the fixture `balsa_cluster`, its marker, and the faults and logs in the report of a failed test.
+
+pytest loads it in every run, so it must work with old versions too. pytest 6 has no `stash`.
+"""
 
 import tempfile
 from collections.abc import Iterator
@@ -9,8 +12,6 @@ import pytest
 from . import Cluster
 
 _LOG_LINES = 15
-_KEEPS = pytest.StashKey[bool]()
-_KEPT_IN = pytest.StashKey[str]()
 
 
 def pytest_addoption(parser):
@@ -29,12 +30,12 @@ def balsa_cluster(request) -> Iterator[Cluster]:
     options = {}
     for marker in request.node.iter_markers("balsa"):  # a test's own marker comes first, and wins
         options = {**dict(zip(["nodes"], marker.args)), **marker.kwargs, **options}
-    request.node.stash[_KEEPS] = options.pop("keep", False) or request.config.getoption("--balsa-keep")
+    request.node._balsa_keeps = options.pop("keep", False) or request.config.getoption("--balsa-keep")
     if options.get("faults") and (seed := request.config.getoption("--balsa-seed")) is not None:
         options["seed"] = seed
     with Cluster(**options) as cluster:
         yield cluster
-        if directory := request.node.stash.get(_KEPT_IN, None):
+        if directory := getattr(request.node, "_balsa_kept_in", None):
             cluster.save(directory)
 
 
@@ -54,6 +55,7 @@ def pytest_runtest_makereport(item):
             lines.append(f"--balsa-seed={cluster.seed} repeats the random faults in this order.")
         if lines:
             report.sections.append((f"{name}: faults", "\n".join(lines)))
-        if name == "balsa_cluster" and report.when != "teardown" and item.stash.get(_KEEPS, False) and cluster.dir.exists():
-            item.stash[_KEPT_IN] = directory = tempfile.mkdtemp(prefix="balsa-kept-")
+        keeps = getattr(item, "_balsa_keeps", False)
+        if name == "balsa_cluster" and report.when != "teardown" and keeps and cluster.dir.exists():
+            item._balsa_kept_in = directory = tempfile.mkdtemp(prefix="balsa-kept-")
             report.sections.append((f"{name}: data", f"To start it again: balsa up --dir {directory}"))
