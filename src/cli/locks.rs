@@ -5,7 +5,7 @@
 
 use super::exit::Failure;
 use super::holders::{self, Subject};
-use super::json_record::texts;
+use super::json_record::{exact_id, texts};
 use super::output::{Format, Table};
 use super::Common;
 use balsa_client::{ClientError, KeyEntry, KeyRange, Keys};
@@ -63,7 +63,7 @@ pub(super) fn json_line(name: &[u8], held: Option<&Held>) -> Value {
     let mut line = json!({
         "name": name,
         "value": value,
-        "lease": holder.map(|holder| holder.lease),
+        "lease": holder.map(|holder| exact_id(holder.lease)),
         "token": holder.map(|holder| holder.created),
         "waiting": held.map(|held| held.waiting),
     });

@@ -103,7 +103,7 @@ fn to_json(one: &TransactionStatus) -> Value {
     let partitions = one.partitions.iter().map(|(topic, partition)| json!({"topic": topic, "partition": partition}));
     json!({
         "id": one.id, "state": one.state, "age_ms": one.age.map(ms), "timeout_ms": ms(one.timeout),
-        "producer_id": one.producer_id, "epoch": one.epoch, "partitions": Vec::from_iter(partitions),
+        "producer_id": one.producer_id.to_string(), "epoch": one.epoch, "partitions": Vec::from_iter(partitions),
         "consumer_groups": one.consumer_groups,
     })
 }

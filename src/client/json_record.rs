@@ -120,9 +120,27 @@ pub fn bytes_of(text: Cow<'_, str>, encoding: Option<Encoding>) -> Result<Vec<u8
     }
 }
 
+/// An id or a token: a number if a double represents it exactly, and otherwise a decimal string (RFC 7493, 2.2).
+#[must_use]
+pub fn exact_id(id: impl Into<i128>) -> serde_json::Value {
+    let id: i128 = id.into();
+    match id.unsigned_abs() < 1 << f64::MANTISSA_DIGITS {
+        true => serde_json::Value::from(id as i64),
+        false => serde_json::Value::from(id.to_string()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_id_that_a_double_may_round_is_a_string() {
+        assert_eq!(exact_id((1_u64 << 53) - 1), 9_007_199_254_740_991_u64);
+        assert_eq!(exact_id(1_u64 << 53), "9007199254740992");
+        assert_eq!(exact_id(-7_i64), -7);
+        assert_eq!(exact_id(i64::MIN), "-9223372036854775808");
+    }
 
     #[test]
     fn all_parts_become_base64_if_one_is_no_text() {

@@ -7,6 +7,7 @@ use super::Shared;
 use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use axum::Json;
+use balsa_client::json_record::exact_id;
 use balsa_common::access::Operation;
 use balsa_server::service::table::judged;
 use futures::{stream, StreamExt, TryStreamExt};
@@ -22,7 +23,7 @@ pub(super) async fn list(
 ) -> Result<Json<Value>, Failure> {
     let service = shared.enter_and_stay(&head, const { judged("/topics/{topic}/fences") }).await?;
     let fences = service.appends().list_fences(&topic).await?;
-    let fences = Vec::from_iter(fences.iter().map(|(name, token)| json!({"name": &**name, "token": token})));
+    let fences = Vec::from_iter(fences.iter().map(|(name, token)| json!({"name": &**name, "token": exact_id(*token)})));
     Ok(Json(json!({"topic": topic, "fences": fences})))
 }
 
@@ -47,7 +48,7 @@ pub(super) async fn raise(
     let partitions = partitions.map_err(Failure::from).map_err(Failure::after_partial_effect)?;
     let others = stream::iter(Vec::from_iter(partitions.skip(1).map(&raise_in))).buffered(PARTITIONS_AT_ONCE);
     others.try_collect::<()>().await.map_err(Failure::after_partial_effect)?;
-    Ok(Json(json!({"topic": topic, "name": name, "token": token})))
+    Ok(Json(json!({"topic": topic, "name": name, "token": exact_id(token)})))
 }
 
 pub(super) async fn remove(

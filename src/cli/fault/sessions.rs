@@ -3,6 +3,7 @@
 use super::observer::Observer;
 use crate::credentials::Credentials;
 use crate::exit::Failure;
+use crate::json_record::exact_id;
 use crate::local::{administrator, ClusterDir, ADMINISTRATOR};
 use crate::output::counted;
 use crate::Common;
@@ -36,7 +37,7 @@ pub(super) async fn expire_lease(cluster: &ClusterDir, common: &Common, name: &s
     }
     keys.revoke_lease(entry.lease).await?;
     let text = format!("lease {:016x} has expired, and {key:?} with it", entry.lease);
-    common.print(json!({"key": key, "lease": entry.lease}), &text)
+    common.print(json!({"key": key, "lease": exact_id(entry.lease)}), &text)
 }
 
 pub(super) async fn rebalance(

@@ -1,6 +1,7 @@
 //! `balsa kv put`, with its lease and its condition.
 
 use crate::exit::Failure;
+use crate::json_record::exact_id;
 use crate::output::Out;
 use crate::values;
 use balsa_client::{Condition, Is, Keys, Operation, Outcome, Transaction};
@@ -53,7 +54,7 @@ pub(super) async fn put(
         (false, Some(0)) => return Err(Failure::precondition(format!("the key {key:?} exists"))),
         (false, _) => return Err(Failure::precondition(format!("the key {key:?} has another revision, or is absent"))),
         _ if lease.is_none() => {}
-        _ if out.is_json() => out.json(&json!({ "lease": id }))?,
+        _ if out.is_json() => out.json(&json!({ "lease": exact_id(id) }))?,
         _ => eprintln!("the key expires with lease {id:0ID_DIGITS$x}"),
     }
     Ok(())

@@ -9,7 +9,7 @@ mod source;
 pub(super) use quota::{usage_json, usage_text};
 
 use super::exit::Failure;
-use super::json_record::texts;
+use super::json_record::{exact_id, texts};
 use super::output::Out;
 use super::{signals, values, Common};
 use balsa_client::{ClientOptions, KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
@@ -294,7 +294,7 @@ fn entry_json(entry: &KeyEntry) -> Value {
     let ([key, value], encoding) = texts([Some(&key[..]), Some(&value[..])]);
     let mut told = json!({"key": key, "value": value, "created": created, "modified": modified, "version": version});
     if *lease != 0 {
-        told["lease"] = json!(lease);
+        told["lease"] = exact_id(*lease);
     }
     if let Some(encoding) = encoding {
         told["encoding"] = json!(encoding);

@@ -2,6 +2,7 @@
 
 use crate::bar::Bar;
 use crate::exit::Failure;
+use crate::json_record::exact_id;
 use crate::output::Table;
 use crate::settings::Setting;
 use crate::{values, Common};
@@ -104,7 +105,7 @@ pub(super) async fn fences(
     let (mut table, mut lines) = (Table::new(&["FENCE", "TOKEN"]), Vec::new());
     for (name, token) in client.fences(topic).await? {
         table.row(&[&name.escape_debug(), &token]);
-        lines.push(json!({"topic": topic, "name": name, "token": token}));
+        lines.push(json!({"topic": topic, "name": name, "token": exact_id(token)}));
     }
     common.print_list(lines, &table)
 }

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::Json;
 use balsa_batch::BatchError;
+use balsa_client::json_record::exact_id;
 use balsa_common::results::{Rejection, RuleRejection};
 use balsa_registry::RegistryError;
 use balsa_server::rpc::errors::http_status;
@@ -44,7 +45,7 @@ impl Failure {
 fn condition_of(rejection: Rejection) -> Option<Value> {
     Some(match rejection {
         Rejection::WrongExpectedOffset { tail, .. } => json!({"condition": "expected_offset", "end_offset": tail.0}),
-        Rejection::Fenced { highest, .. } => json!({"condition": "fence", "highest_token": highest}),
+        Rejection::Fenced { highest, .. } => json!({"condition": "fence", "highest_token": exact_id(highest)}),
         Rejection::Rule(RuleRejection::FenceRequired) => json!({"condition": "fence"}),
         Rejection::KeyChanged { current } => {
             json!({"condition": "version", "version": current.map(|it| it.to_string())})

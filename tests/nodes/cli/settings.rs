@@ -94,6 +94,7 @@ async fn only_new_plain_topics_get_the_default_retention() {
 async fn a_key_expires_with_its_lease() {
     let cluster = Cluster::start("cli-lease", 1).await;
     let lease = json_lines(&run(&cluster, "kv put a v --lease 1h -o json"))[0]["lease"].as_i64().expect("an id");
+    assert!(lease < 1 << 53, "a double would round {lease}");
     done(&cluster, &format!("kv put b v --lease {lease:016x}"));
     // On a busy machine the lease may expire before the put.
     wait_for("a brief key", || run(&cluster, "kv put brief v --lease 2s").status.success().then_some(()));

@@ -185,7 +185,7 @@ class Client:
     def fences(self, topic: str) -> list[Fence]:
         """The highest token under each name."""
         listed = self._nodes.call(Request("GET", topic_path(topic, "fences")))["fences"]
-        return [Fence(fence["name"], fence["token"]) for fence in listed]
+        return [Fence(fence["name"], int(fence["token"])) for fence in listed]
 
     def lock(self, name: str, *, ttl: int = 10, wait: float | None = None) -> Lock:
         """Waits for the lock, in order of arrival. Raises `LockHeld` after `wait` seconds."""

@@ -67,7 +67,8 @@ class Response:
                 error.end_offset = self.body["end_offset"]
             case "fence":
                 error = Fenced(message)
-                error.highest_token = self.body.get("highest_token")
+                if (highest := self.body.get("highest_token")) is not None:
+                    error.highest_token = int(highest)
             case _:
                 error = ClientError(message)
         return error

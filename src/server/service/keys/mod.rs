@@ -154,11 +154,11 @@ impl KeyStore<'_> {
         catalog.nodes().map(|node| (node.clone(), votes(node.id))).collect()
     }
 
-    /// A number that nobody has drawn, for a lease.
+    /// A number that nobody has drawn, for a lease. It has 53 bits, so programs that read JSON numbers as doubles keep it.
     #[must_use]
     pub fn new_lease_id(self) -> i64 {
-        let [bytes @ .., _, _, _, _, _, _, _, _] = self.service.new_uuid();
-        (i64::from_be_bytes(bytes) & i64::MAX).max(1)
+        let random = u128::from_be_bytes(self.service.new_secret());
+        ((random >> (u128::BITS - f64::MANTISSA_DIGITS)) as i64).max(1)
     }
 }
 
