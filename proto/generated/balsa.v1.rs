@@ -1451,6 +1451,9 @@ pub struct KeysQuotaRequest {
     /// allow a quota above half of a node's memory
     #[prost(bool, tag = "2")]
     pub force: bool,
+    /// how long history is kept; 0: as long as the quota allows. Not together with `bytes`
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_ms: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1463,6 +1466,9 @@ pub struct KeysUsage {
     /// current keys and leases
     #[prost(uint64, tag = "3")]
     pub live_bytes: u64,
+    /// absent in a status, and from nodes of 0.6.0, which ignore it in a request
+    #[prost(uint64, optional, tag = "4")]
+    pub retention_ms: ::core::option::Option<u64>,
 }
 /// Programs should use the kind and the fields; text and advice may change. A kind sets only the fields that it needs.
 #[allow(clippy::all)]
@@ -6753,7 +6759,7 @@ pub mod cluster_client {
             req.extensions_mut().insert(GrpcMethod::new("balsa.v1.Cluster", "Ping"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// Returns the quota of the etcd keys and its use, after setting it if the request has one.
+        /// Returns the quota of the etcd keys and its use, after setting the quota or the retention if the request has one.
         pub async fn keys_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::KeysQuotaRequest>,
@@ -6850,7 +6856,7 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::PingRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::PingResponse>, tonic::Status>> + std::marker::Send;
-        /// Returns the quota of the etcd keys and its use, after setting it if the request has one.
+        /// Returns the quota of the etcd keys and its use, after setting the quota or the retention if the request has one.
         fn keys_quota(
             &self,
             request: tonic::Request<super::KeysQuotaRequest>,

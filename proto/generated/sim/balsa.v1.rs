@@ -1340,6 +1340,9 @@ pub struct KeysQuotaRequest {
     /// allow a quota above half of a node's memory
     #[prost(bool, tag = "2")]
     pub force: bool,
+    /// how long history is kept; 0: as long as the quota allows. Not together with `bytes`
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeysUsage {
@@ -1351,6 +1354,9 @@ pub struct KeysUsage {
     /// current keys and leases
     #[prost(uint64, tag = "3")]
     pub live_bytes: u64,
+    /// absent in a status, and from nodes of 0.6.0, which ignore it in a request
+    #[prost(uint64, optional, tag = "4")]
+    pub retention_ms: ::core::option::Option<u64>,
 }
 /// Programs should use the kind and the fields; text and advice may change. A kind sets only the fields that it needs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
