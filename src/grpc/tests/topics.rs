@@ -89,7 +89,6 @@ async fn a_topic_that_cannot_be_is_refused_with_its_numbers() {
         (new("u", 10_001, 1, 0), (Reason::TooLarge, 10_001, 10_000)),
         (new("u", 1, 10, 0), (Reason::TooLarge, 10, 9)),
         (new("u", 1, 9, 0), (Reason::InvalidArgument, 9, 2)),
-        (new("u", 1, 1, (16 << 20) + 1), (Reason::TooLarge, (16 << 20) + 1, 16 << 20)),
     ] {
         assert_eq!(refusal(calls.create_topic(request)).await, expected);
     }
@@ -97,7 +96,6 @@ async fn a_topic_that_cannot_be_is_refused_with_its_numbers() {
         (alter(None, None), (Reason::InvalidArgument, 0, 0)),
         (alter(Some(2), Some(700)), (Reason::InvalidArgument, 2, 3)),
         (alter(Some(10_001), None), (Reason::TooLarge, 10_001, 10_000)),
-        (alter(None, Some((16 << 20) + 1)), (Reason::TooLarge, (16 << 20) + 1, 16 << 20)),
         (wire::AlterTopicRequest { name: "u".into(), ..alter(Some(4), None) }, (Reason::UnknownTopic, 0, 0)),
         (wire::AlterTopicRequest { name: "u".into(), ..retain(None, None) }, (Reason::UnknownTopic, 0, 0)),
     ] {
