@@ -135,6 +135,10 @@ impl Look {
 
     /// The partitions that have no leader only because they are new.
     fn starting_count(&self, service: &Service) -> usize {
+        // Only the status knows which of them have had one.
+        if self.survey.problems.iter().any(|problem| problem.kind == ProblemKind::PartitionsLeaderless) {
+            return 0;
+        }
         let starting = service.monitoring().starting_partitions();
         let partitions = self.placement.iter().flat_map(|it| it.topic.groups.iter().zip(&it.partitions));
         partitions.filter(|(group, partition)| partition.leader.is_none() && starting.contains(group)).count()

@@ -40,7 +40,7 @@ impl Monitoring<'_> {
         let starting = self.starting_partitions();
         let is_starting = |partition: &PartitionStatus| {
             let group = catalog.topic(&partition.topic).and_then(|it| it.groups.get(partition.partition as usize));
-            group.is_some_and(|group| starting.contains(group))
+            group.is_some_and(|group| starting.contains(group) && catalog.leader(*group).is_none())
         };
         let leaderless = partitions.iter().filter(|partition| partition.leader.is_none() && !is_starting(partition));
         problems.extend(Problem::counted(Kind::PartitionsLeaderless, leaderless.count(), partitions.len()));

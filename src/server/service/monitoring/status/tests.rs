@@ -466,13 +466,16 @@ async fn a_node_that_another_one_reaches_is_not_called_dead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_partition_is_a_problem_only_if_its_first_election_takes_long() {
+async fn a_new_partition_is_a_problem_only_if_its_first_election_takes_long_or_it_loses_its_leader() {
     let node = ServingNode::among(3).await;
     node.reach(&[2, 3]);
     node.service.monitoring().poll_events();
     let group = node.leaderless_topic("t", 1, 3)[0];
     node.driver().status.fed = vec![(NodeId(2), group)];
     assert_eq!(problems(&node).await, []);
+    let deposed = node.leaderless_topic("u", 1, 3)[0];
+    node.change(CatalogCommand::ReportLeader { group: deposed, node: NodeId(2), term: Term(1) });
+    assert_eq!(problems(&node).await, [Problem::counted(PartitionsLeaderless, 1, 2).unwrap()]);
     tokio::time::advance(Duration::from_secs(10)).await;
     assert_eq!(status(&node, Scope::Now, &[]).await.problems, ["partitions_leaderless", "catching_up"]);
 }
