@@ -45,6 +45,7 @@ use crate::log_time::JumpNotices;
 use crate::machine::StateMachine;
 use crate::observe::Observer;
 use crate::quarantine::Quarantine;
+use crate::timing::LEADER_TRANSFER_TICKS;
 use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, ReplicaId, Term};
 use balsa_common::limits::TAIL_CACHES_BYTES;
@@ -72,8 +73,6 @@ const EVENTS_PER_TURN: usize = 1_024;
 /// The number of groups whose effects are sent together. Smaller batches split the responses, so clients send their next
 /// records in smaller bursts, and fewer records share an entry. It is lower in the simulator, whose nodes have few groups.
 const GROUPS_PER_BATCH: usize = if cfg!(madsim) { 2 } else { 128 };
-/// The time limit, in ticks, for transferring leadership during a graceful shutdown.
-const LEADER_TRANSFER_TICKS: u64 = 30;
 /// The ticks between two updates of a loop's part in the node's health report.
 const REPORT_TICKS: u64 = 4;
 

@@ -71,7 +71,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Gives up leading for good: the node stops.
-    pub(crate) fn stop_leading(&mut self) {
+    pub fn stop_leading(&mut self) {
         self.node.stopping = true;
         self.set_may_lead(false);
     }

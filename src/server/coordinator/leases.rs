@@ -1,40 +1,28 @@
 //! Expires leases and compacts old key history, while this node leads the key-value store.
 //!
-//! Time is counted in ticks from when this node saw a lease's last renewal. A stalled node counts no ticks, so a stall
-//! can lengthen a lease but never shorten it. A new leader gives every lease its full TTL again.
+//! [`LeaseTimer`] decides when a lease expires.
 
 use super::{Coordinator, Loaded, Shard, TICK};
 use crate::router::Router;
 use balsa_common::ids::Term;
 use balsa_group::driver::Leadership;
 use balsa_state::catalog::TopicKind;
-use balsa_state::keys::command::LEASES_EXPIRED_MAX;
-use balsa_state::keys::{Change, Keys, KeysCommand, RETENTION_MS_DEFAULT};
-use balsa_state::stepped::SteppedState;
+use balsa_state::keys::{Change, Keys, KeysCommand, LeaseTimer, RETENTION_MS_DEFAULT};
 use balsa_state::MachineView;
 use slog::{debug, Logger};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// How often the revision is noted. History is compacted up to the newest note that is older than the retention.
 const NOTE_TICKS: u64 = 600;
 const NOTE_MS: u64 = NOTE_TICKS * TICK.as_millis() as u64;
-/// Leases that are gone and still counted, beside as many as there are.
-const GONE_MAX: usize = 1_024;
 /// The most sweeps per tick. Each waits for the previous one, so clients' commands run in between.
 const SWEEPS_MAX: usize = 10;
 
-/// What is counted in one leadership. A tick costs what has changed and what ends, however many leases there are.
+/// What is counted in one leadership.
 struct Leases {
-    term: Term,
+    timer: LeaseTimer,
     tick: u64,
-    /// The keys' steps at the last look: a lease of a later one was granted or renewed since.
-    seen: u64,
-    /// By lease: its last renewal that was seen, and the tick at which it ends after that. Those that are gone stay a
-    /// while.
-    renewals: BTreeMap<i64, (u64, u64)>,
-    /// The same by tick.
-    ends: BTreeSet<(u64, i64)>,
     /// Revisions, one a minute.
     notes: VecDeque<i64>,
 }
@@ -75,53 +63,15 @@ impl Shard for Leases {
 
 impl Leases {
     fn new(term: Term) -> Leases {
-        let (renewals, ends, notes) = (BTreeMap::new(), BTreeSet::new(), VecDeque::new());
-        Leases { term, tick: 0, seen: 0, renewals, ends, notes }
+        Leases { timer: LeaseTimer::new(term, TICK.as_millis() as u64), tick: 0, notes: VecDeque::new() }
     }
 
     /// A tick passed: what is to be proposed now.
     fn due(&mut self, keys: &Keys) -> Vec<KeysCommand> {
         self.tick += 1;
-        self.note_renewals(keys);
-        let mut over = Vec::new();
-        while let Some((_, id)) = self.ends.first().copied().filter(|(at, _)| *at <= self.tick) {
-            self.ends.pop_first();
-            let ended = self.renewals.remove(&id).map(|(renewal, _)| renewal);
-            let ended = ended.filter(|renewal| keys.lease(id).is_some_and(|lease| lease.renewal == *renewal));
-            over.extend(ended.map(|renewal| (id, renewal)));
-        }
-        // Until they are gone they are ended again at each tick.
-        over.iter().for_each(|(id, renewal)| self.ends_at(*id, *renewal, self.tick + 1));
-        let mut commands = Vec::new();
-        // A command of this term tells the log when it began.
-        let begins = self.tick == 1 && !self.renewals.is_empty();
-        if begins || !over.is_empty() {
-            let mut parts: Vec<_> = over.chunks(LEASES_EXPIRED_MAX).map(<[_]>::to_vec).collect();
-            parts.resize(parts.len().max(1), Vec::new());
-            commands.extend(parts.into_iter().map(|leases| KeysCommand::ExpireLeases { term: self.term, leases }));
-        }
+        let mut commands = self.timer.due(keys);
         commands.extend(self.forget(keys).or_else(|| free_space(keys)));
         commands
-    }
-
-    /// Counts the full time of whatever was granted or renewed since the last look.
-    fn note_renewals(&mut self, keys: &Keys) {
-        for (id, lease) in keys.renewed_after(self.seen) {
-            let ticks = (lease.seconds.max(0) as u64).saturating_mul(1_000) / TICK.as_millis() as u64;
-            self.ends_at(id, lease.renewal, self.tick + 1 + ticks);
-        }
-        self.seen = keys.steps();
-        if self.renewals.len() > 2 * keys.leases().len() + GONE_MAX {
-            self.renewals.retain(|id, _| keys.lease(*id).is_some());
-            self.ends.retain(|(_, id)| self.renewals.contains_key(id));
-        }
-    }
-
-    fn ends_at(&mut self, id: i64, renewal: u64, tick: u64) {
-        if let Some((_, before)) = self.renewals.insert(id, (renewal, tick)) {
-            self.ends.remove(&(before, id));
-        }
-        self.ends.insert((tick, id));
     }
 
     /// History that is older than the retention goes, but for what each key was then.
@@ -160,6 +110,7 @@ mod tests {
     use balsa_common::ids::{LogIndex, TimestampMs};
     use balsa_common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest, RequestOp, TxnRequest};
     use balsa_group::machine::{EntryStamp, StateMachine};
+    use balsa_state::keys::command::LEASES_EXPIRED_MAX;
     use balsa_state::keys::KeysMachine;
     use std::time::Duration;
     use tokio::time::Instant;
@@ -197,17 +148,6 @@ mod tests {
         let (tick, commands) = ended.expect("they end");
         assert_eq!((tick, commands.len()), (SECONDS * 10 + 2, (LEASES as usize).div_ceil(LEASES_EXPIRED_MAX)));
         assert!(began.elapsed() < Duration::from_secs(20), "an hour of ticks took {:?}", began.elapsed());
-    }
-
-    #[test]
-    fn leases_that_are_gone_are_forgotten_before_their_time() {
-        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
-        for id in 1..=3 * GONE_MAX as i64 {
-            machine.apply(STAMP, &KeysCommand::GrantLease { id, seconds: 3_600 }.encode());
-            leases.due(&machine.view());
-            machine.apply(STAMP, &KeysCommand::RevokeLease { id }.encode());
-        }
-        assert!(leases.renewals.len() <= GONE_MAX + 2 && leases.ends.len() == leases.renewals.len());
     }
 
     #[test]
@@ -296,17 +236,6 @@ mod tests {
         machine.apply(STAMP, &KeysCommand::GrantLease { id: 7, seconds: 5 }.encode());
         let ends = (1..100).find(|_| leases.due(&machine.view()).iter().any(names_lease));
         assert_eq!(ends, Some(5 * TICKS_A_SECOND + 2));
-    }
-
-    #[test]
-    fn a_lease_still_ends_after_those_that_are_gone_were_forgotten() {
-        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
-        let ids = 0..=2 * GONE_MAX as i64;
-        ids.clone().for_each(|id| drop(machine.apply(STAMP, &KeysCommand::GrantLease { id, seconds: 2 }.encode())));
-        leases.due(&machine.view());
-        ids.skip(1).for_each(|id| drop(machine.apply(STAMP, &KeysCommand::RevokeLease { id }.encode())));
-        let ended = (0..100).flat_map(|_| leases.due(&machine.view())).next();
-        assert_eq!(ended, Some(KeysCommand::ExpireLeases { term: Term(1), leases: vec![(0, 1)] }));
     }
 
     #[test]

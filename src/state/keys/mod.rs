@@ -14,6 +14,7 @@
 //! - `range`: selects and sorts the keys of a request.
 //! - `transaction`: compares, reads and writes at one revision.
 //! - [`leases`]: grants, renews and expires leases.
+//! - `timer`: decides on the leader when leases expire.
 //! - [`machine`]: applies commands.
 //! - `snapshot`: the sections of its snapshot.
 //! - `versioned`: its snapshot below feature level 7.
@@ -31,6 +32,7 @@ mod range;
 mod retention;
 mod snapshot;
 pub(crate) mod store;
+mod timer;
 mod transaction;
 mod version;
 mod versioned;
@@ -49,4 +51,5 @@ pub use machine::KeysMachine;
 pub use range::KeyRange;
 pub use retention::RETENTION_MS_DEFAULT;
 pub use store::{Change, Keys};
+pub use timer::LeaseTimer;
 pub use version::{ChangeId, Version};
