@@ -15,6 +15,8 @@ pub mod core;
 pub mod coverage;
 #[doc(hidden)]
 pub mod faults;
+#[doc(hidden)]
+pub mod holders;
 #[cfg(not(madsim))]
 mod library;
 #[doc(hidden)]

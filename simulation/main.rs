@@ -29,7 +29,7 @@ mod sweep;
 mod whole;
 mod worlds;
 
-use balsa::simulation::{core, coverage, faults, panics, rule, rules, run, trace};
+use balsa::simulation::{core, coverage, faults, holders, panics, rule, rules, run, trace};
 use std::process::ExitCode;
 
 #[global_allocator]

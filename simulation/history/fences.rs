@@ -6,7 +6,7 @@
 use super::check::broken;
 use super::placed::{seconds, Batch, Placed};
 use super::{Broken, Fence, History};
-use crate::rule;
+use crate::{holders, rule};
 use std::collections::BTreeMap;
 
 pub(super) fn check(history: &History, placed: &Placed) -> Result<(), Broken> {
@@ -15,17 +15,14 @@ pub(super) fn check(history: &History, placed: &Placed) -> Result<(), Broken> {
     let in_order = placed.by_offset.iter().map(|at| &placed.batches[*at]);
     let fenced: Vec<(&Batch, Fence)> =
         in_order.filter_map(|batch| Some((batch, *fences.get(&batch.payload)?))).collect();
-    let mut highest: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-    for (batch, fence) in &fenced {
-        let (token, offset) = *highest.entry(fence.name).or_insert((fence.token, batch.offset.unwrap_or_default()));
-        if fence.token < token {
-            let what = format!(
-                "{}: {batch} was appended under token {} of fence {}; token {token} is at offset {offset}",
-                placed.partition, fence.token, fence.name
-            );
-            return broken(rule::FENCE_HOLDS, what);
-        }
-        highest.insert(fence.name, (fence.token, batch.offset.unwrap_or_default()));
+    if let Some(&(stale, newer)) = holders::stale(fenced.iter().map(|(_, fence)| (fence.name, fence.token))).first() {
+        let (batch, fence) = fenced[stale];
+        let (token, offset) = (fenced[newer].1.token, fenced[newer].0.offset.unwrap_or_default());
+        let what = format!(
+            "{}: {batch} was appended under token {} of fence {}; token {token} is at offset {offset}",
+            placed.partition, fence.token, fence.name
+        );
+        return broken(rule::FENCE_HOLDS, what);
     }
     for raise in history.raises.iter().filter(|raise| raise.partition == placed.partition) {
         let passed = |(batch, fence): &&(&Batch, Fence)| {

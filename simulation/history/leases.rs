@@ -3,7 +3,7 @@
 use super::check::broken;
 use super::placed::seconds;
 use super::{Broken, Held, LeaseTold};
-use crate::rule;
+use crate::{holders, rule};
 use std::collections::BTreeMap;
 
 pub(super) fn check(leases: &[LeaseTold], held: &[Held]) -> Result<(), Broken> {
@@ -37,27 +37,17 @@ fn kept(leases: &[LeaseTold]) -> Result<(), Broken> {
 
 /// While one holds a lock for certain, nobody else is given it; and tokens rise from one holder to the next.
 fn exclusive(held: &[Held]) -> Result<(), Broken> {
-    let mut in_order: Vec<&Held> = held.iter().collect();
-    in_order.sort_by_key(|held| (held.lock, held.from_us));
-    for (at, one) in in_order.iter().enumerate() {
-        let others = in_order[at + 1..].iter().take_while(|other| other.lock == one.lock);
-        for other in others {
-            let is_early = other.from_us < one.until_us;
-            if is_early || other.invoked_us > one.from_us && other.token <= one.token {
-                let what = format!(
-                    "client {} was given lock {} at {} with token {}; client {} had token {} from {} to {}",
-                    other.client,
-                    other.lock,
-                    seconds(other.from_us),
-                    other.token,
-                    one.client,
-                    one.token,
-                    seconds(one.from_us),
-                    seconds(one.until_us)
-                );
-                return broken(rule::LOCK_EXCLUSIVE, what);
-            }
-        }
-    }
-    Ok(())
+    let Some((one, other)) = holders::conflict(held) else { return Ok(()) };
+    let what = format!(
+        "client {} was given lock {} at {} with token {}; client {} had token {} from {} to {}",
+        other.client,
+        other.lock,
+        seconds(other.from_us),
+        other.token,
+        one.client,
+        one.token,
+        seconds(one.from_us),
+        seconds(one.until_us)
+    );
+    broken(rule::LOCK_EXCLUSIVE, what)
 }

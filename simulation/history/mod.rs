@@ -8,7 +8,7 @@
 //! `payload`, `payload + 1`, and so on. Two appends share a number only if they are attempts at the same batch of the
 //! same session.
 //!
-//! `tests/pure` also compiles this module to test it, so it imports only from itself and `rule`.
+//! `tests/pure` also compiles this module to test it, so it imports only from itself, `holders` and `rule`.
 
 mod by_time;
 mod check;
@@ -32,6 +32,7 @@ mod tests;
 mod topics;
 mod watches;
 
+pub use crate::holders::Held;
 use crate::rule::Rule;
 use std::fmt;
 
@@ -337,18 +338,6 @@ pub struct SharedPosition {
     pub offset: Option<u64>,
     /// What became of a commit; `None` if it was looked up.
     pub change: Option<Outcome<()>>,
-}
-
-/// A lock that somebody was given.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Held {
-    pub client: u32,
-    pub lock: u64,
-    pub token: u64,
-    pub invoked_us: u64,
-    pub from_us: u64,
-    /// The last moment at which its holder was sure of it.
-    pub until_us: u64,
 }
 
 /// A rule that does not hold.

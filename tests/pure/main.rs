@@ -12,7 +12,7 @@ mod segments_crash;
 mod tidy;
 
 // The simulator's checker of histories and its sweep, for their own tests. They name each other from the crate's root.
-use balsa_simulation::{coverage, faults, panics, rule, run, trace};
+use balsa_simulation::{coverage, faults, holders, panics, rule, run, trace};
 #[allow(dead_code)]
 #[path = "../../simulation/deadline.rs"]
 mod deadline;
