@@ -14,6 +14,11 @@ pub const NAME_PREFIX: &str = "record:";
 #[derive(Debug, Default, Serialize)]
 pub struct Timeline {
     pub end_us: u64,
+    /// The names of a scenario's Raft groups, such as `orders/2` and `keys`.
+    pub group_names: BTreeMap<u64, String>,
+    /// The requests of a scenario's readers. Those that were answered count as acknowledged.
+    pub reads: Vec<Append>,
+    pub holds: Vec<Hold>,
     pub marks: Vec<Mark>,
     /// By Raft group and node.
     pub steps: BTreeMap<u64, BTreeMap<u32, Vec<Step>>>,
@@ -26,6 +31,8 @@ pub struct Mark {
     /// Zero if it concerns no single node.
     pub node: u32,
     pub is_repair: bool,
+    /// It is neither a fault nor a repair, but tells of a client: a lock changes hands, or a fence rejects an append.
+    pub is_of_client: bool,
     pub text: String,
 }
 
@@ -81,6 +88,30 @@ pub struct Append {
     pub node: u32,
     /// Whether the final log has it, where that was checked.
     pub is_stored: Option<bool>,
+    /// The token of the lock that its client held, whether or not that uses the fence.
+    pub token: Option<u64>,
+    /// Set if the partition itself refused it.
+    pub rejection: Option<Rejected>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Rejected {
+    /// The partition has seen a higher token.
+    Fenced,
+    /// The partition no longer ends at the expected offset.
+    Conflict,
+}
+
+/// A client held a lock, or led an election.
+#[derive(Debug, Serialize)]
+pub struct Hold {
+    pub client: String,
+    pub lock: String,
+    pub token: u64,
+    pub from_us: u64,
+    /// When it last found its lease valid.
+    pub until_us: u64,
 }
 
 impl Timeline {
@@ -93,7 +124,7 @@ impl Timeline {
         };
         let (is_repair, text) = match kind {
             "fault" | "rot" | "disaster" => (false, subject(text())),
-            "repair" => (true, subject(text())),
+            "repair" | "client" => (true, subject(text())),
             "heal" => (true, "all faults end".to_owned()),
             "down" | "end" => {
                 self.set_role(at_us, node, Role::Down);
@@ -118,7 +149,7 @@ impl Timeline {
             "up" | "start" if self.marks.iter().any(|it| it.node == node) => (true, format!("node {node} starts")),
             _ => return,
         };
-        self.marks.push(Mark { at_us, node, is_repair, text });
+        self.marks.push(Mark { at_us, node, is_repair, is_of_client: kind == "client", text });
     }
 
     fn set_role(&mut self, at_us: u64, node: u32, role: Role) {
@@ -186,6 +217,13 @@ impl Timeline {
     }
 }
 
+impl Append {
+    /// `None` unless the partition answered it.
+    pub fn latency_us(&self) -> Option<u64> {
+        (self.outcome == Outcome::Acknowledged || self.rejection.is_some()).then_some(self.ended_us - self.began_us)
+    }
+}
+
 impl Step {
     fn continued(&self, at_us: u64) -> Step {
         Step { at_us, role: self.role, term: self.term, commit: self.commit, last: self.last, ..Step::default() }
@@ -213,4 +251,14 @@ fn name_of(entry: &Entry) -> String {
 /// A time as the story shows it.
 pub fn seconds(time_us: u64) -> String {
     format!("{:.2} s", time_us as f64 / 1e6)
+}
+
+/// A latency as the story shows it.
+pub fn milliseconds(time_us: u64) -> String {
+    format!("{} ms", (time_us as f64 / 100.0).round() / 10.0)
+}
+
+/// The least of the values that at least `percent` of them do not exceed. `None` if there are none.
+pub fn percentile<T: Copy>(sorted: &[T], percent: usize) -> Option<T> {
+    sorted.get((sorted.len() * percent).div_ceil(100).checked_sub(1)?).copied()
 }

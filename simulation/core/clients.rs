@@ -5,7 +5,7 @@
 //! rejected record is absent, and an end offset covers everything acknowledged before it was requested.
 
 use super::chance::Chance;
-use super::ledger::Ledger;
+use super::ledger::{check_tail, Ledger};
 use super::shared::{Event, Reply, Shared};
 use crate::rule::{self, Rule};
 use crate::timeline::{Append, Outcome};
@@ -360,6 +360,8 @@ impl Clients {
                 outcome,
                 node,
                 is_stored: None,
+                token: None,
+                rejection: None,
             });
         }
         if operation.in_session {
@@ -406,13 +408,7 @@ impl Clients {
             Reply::Told(Answer::ReadAt { tail, .. }) => {
                 let floor = operation.floor;
                 self.finish(number, shared);
-                match tail.0 < floor {
-                    true => Err((
-                        rule::TAIL_LINEARIZABLE,
-                        format!("a tail of {tail} is told; {floor} was acknowledged before it was asked for"),
-                    )),
-                    false => Ok(()),
-                }
+                check_tail(tail.0, floor)
             }
             Reply::Told(Answer::Failed(error)) => {
                 use balsa_group::effects::ProposeError;

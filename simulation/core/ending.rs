@@ -95,7 +95,9 @@ impl World {
         }
         wanted.sort_unstable();
         let conf = leading.conf_state();
-        if conf.voters != wanted || !conf.learners.is_empty() || !conf.voters_outgoing.is_empty() || !status.settled {
+        let mut voters = conf.voters.clone();
+        voters.sort_unstable();
+        if voters != wanted || !conf.learners.is_empty() || !conf.voters_outgoing.is_empty() || !status.settled {
             return Some(format!(
                 "group {group} has members {conf:?} instead of {wanted:?}, settled: {}",
                 status.settled
@@ -241,7 +243,7 @@ impl World {
             return Err((rule::STATE_DIFFERS, format!("its configuration is {:?}", replica.conf_state())));
         }
         self.compare_log(group, hosted, process, false)?;
-        if group == GroupId::CATALOG {
+        if group == GroupId::CATALOG || Some(group) == self.shared.options.keys {
             return Ok(());
         }
         let mut at = hosted.start().0;

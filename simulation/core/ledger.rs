@@ -15,6 +15,8 @@ pub struct Ledger {
     last_index: u64,
     /// Payloads by offset.
     pub log: Vec<u64>,
+    /// When each record was first applied, by offset.
+    pub stored_us: Vec<u64>,
     offsets: BTreeMap<u64, u64>,
     /// Payloads that definitely did not happen.
     denied: BTreeSet<u64>,
@@ -30,6 +32,18 @@ type Breach = (Rule, String);
 pub fn payload_of(value: Option<&Bytes>) -> u64 {
     let bytes = value.and_then(|value| value.get(..8)).and_then(|head| <[u8; 8]>::try_from(head).ok());
     bytes.map_or(0, u64::from_le_bytes)
+}
+
+/// `floor` is the end of what was acknowledged before the client asked for the tail.
+///
+/// # Errors
+/// If the tail is below that.
+pub fn check_tail(tail: u64, floor: u64) -> Result<(), Breach> {
+    if tail < floor {
+        let what = format!("a tail of {tail} is told; {floor} was acknowledged before it was asked for");
+        return Err((rule::TAIL_LINEARIZABLE, what));
+    }
+    Ok(())
 }
 
 impl Ledger {
@@ -83,6 +97,10 @@ impl Ledger {
     /// Whether a record is in the log.
     pub fn holds(&self, payload: u64) -> bool {
         self.offsets.contains_key(&payload)
+    }
+
+    pub fn offset_of(&self, payload: u64) -> Option<u64> {
+        self.offsets.get(&payload).copied()
     }
 
     /// A client was told where its records lie.

@@ -24,6 +24,8 @@ pub const OPERATIONS_MIN: u64 = 300;
 pub struct Options {
     pub nodes: u32,
     pub groups: u64,
+    /// The one of those groups that stores keys and leases instead of records.
+    pub keys: Option<GroupId>,
     /// Replicas of each partition; all nodes vote in the catalog's group.
     pub replication: u32,
     /// The last partition has one replica, whose leader nobody can follow.
@@ -128,6 +130,7 @@ impl Options {
         let drawn = Options {
             nodes,
             groups: chance.within(1..4),
+            keys: None,
             replication: if nodes == 5 && chance.ratio(2, 3) { 3 } else { nodes },
             has_lone: chance.ratio(1, 6),
             tick_us,

@@ -4,6 +4,7 @@
 //! turn handles one event and submits its writes as one group commit. Group commits queue while one is being synced.
 
 use super::disk::{Gate, GatedDisk, Seen as SeenOnDisk, GROUPS_DIR, JOURNAL_DIR};
+use super::operator::NOBODY;
 use super::shared::{End, Event, Reply, Shared};
 use super::shell::{Done, Seen, Tasks, WorldShell};
 use crate::faults::Trigger;
@@ -15,8 +16,10 @@ use balsa_group::effects::Token;
 use balsa_group::entry::Commands;
 use balsa_group::host::{Host, HostError, HostOptions, Present, SyncState};
 use balsa_group::jobs::JobDone;
+use balsa_group::machine::StateMachine;
 use balsa_group::replica::{Replica, ReplicaOptions};
-use balsa_state::Machine;
+use balsa_state::keys::LeaseTimer;
+use balsa_state::{Machine, MachineView};
 use balsa_storage::disk::sim::{SimDisk, Survival};
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
@@ -107,6 +110,8 @@ pub struct Process {
     pub failure: Option<Failure>,
     /// Segments that were found damaged.
     pub rotten: bool,
+    /// Of the last term in which it led the keys.
+    lease_timer: Option<LeaseTimer>,
 }
 
 /// What a node is, through all its lives.
@@ -175,6 +180,7 @@ impl Process {
             idle_since: 0,
             failure: None,
             rotten: false,
+            lease_timer: None,
         };
         let broken = |group| move |source| Failure::Host(HostError::Segments { group, source });
         now(make_groups_dir(&*process.disk, &PathBuf::from(GROUPS_DIR))).map_err(broken(GroupId::CATALOG))?;
@@ -271,7 +277,21 @@ impl Process {
         host.feed(&mut shell);
         host.heal(&mut shell);
         host.scrub(&mut shell);
+        self.expire_leases(shared);
         self.turn(shared);
+    }
+
+    /// Replaces the node's background task, on the leader of the keys.
+    fn expire_leases(&mut self, shared: &Shared) {
+        let Some(hosted) = shared.options.keys.and_then(|group| self.host.get(group)) else { return };
+        let Some(term) = hosted.replica.serving_term() else { return };
+        let MachineView::Keys(keys) = hosted.replica.machine().view() else { return };
+        let group = hosted.group;
+        self.lease_timer.take_if(|timer| timer.term() != term);
+        let timer = self.lease_timer.get_or_insert_with(|| LeaseTimer::new(term, shared.options.tick_us / 1_000));
+        for command in timer.due(&keys) {
+            self.host.act(group, |hosted| hosted.replica.propose(command.encode(), NOBODY));
+        }
     }
 
     fn check_space(&mut self, shared: &mut Shared) {

@@ -186,6 +186,14 @@ impl Ord for Queued {
     }
 }
 
+/// What a scenario's faults do to each message in one direction of a link.
+#[derive(Clone, Copy, Default)]
+pub struct Impairment {
+    pub delay_us: u64,
+    /// Out of a thousand.
+    pub loss: u64,
+}
+
 /// The links between nodes: one ordered stream for each pair and direction, as in the shipped node.
 ///
 /// While messages are reordered or doubled, any single one may come late or twice, further than what a link that
@@ -207,6 +215,8 @@ pub struct Network {
     pub reorders: bool,
     pub doubles: bool,
     pub clients_cut: Vec<u32>,
+    /// By sender and receiver.
+    pub impairments: BTreeMap<(u32, u32), Impairment>,
 }
 
 impl Network {
@@ -223,6 +233,7 @@ impl Network {
             reorders: false,
             doubles: false,
             clients_cut: vec![0; nodes],
+            impairments: BTreeMap::new(),
         }
     }
 
@@ -372,6 +383,7 @@ impl Shared {
                     self.broken.get_or_insert(Broken { rule, what, nodes: vec![node] });
                 }
             }
+            ledger.stored_us.resize(ledger.log.len(), self.now);
         }
     }
 
@@ -456,7 +468,8 @@ impl Shared {
             self.moment(Trigger::MidTransfer, from);
         }
         let numbers = [u64::from(to), group.0, message.msg_type as u64, message.term, message.index, message.commit];
-        let lost = self.network.is_cut(from, to) || self.chance.ratio(self.network.loss, 1_000);
+        let impairment = self.network.impairments.get(&(from, to)).copied().unwrap_or_default();
+        let lost = self.network.is_cut(from, to) || self.chance.ratio(self.network.loss.max(impairment.loss), 1_000);
         self.trace.event(self.now, from, "send", &numbers, || {
             let lost = if lost { " (lost)" } else { "" };
             format!("g{group} to n{to}: {}{lost}", describe(&message))
@@ -466,7 +479,7 @@ impl Shared {
         }
         let latency = self.options.latency_us;
         let pair = self.network.pair(from, to);
-        let mut delay_us = self.chance.within(latency.0..latency.1.max(latency.0 + 1));
+        let mut delay_us = impairment.delay_us + self.chance.within(latency.0..latency.1.max(latency.0 + 1));
         if self.network.slow[pair] > 0 {
             delay_us += self.chance.within(50_000..400_000);
         }

@@ -18,6 +18,7 @@ use balsa_group::effects::Token;
 use balsa_group::host::Present;
 use balsa_group::log_time::ClockTrust;
 use balsa_group::machine::StateMachine;
+use balsa_state::catalog::TopicKind;
 use balsa_state::partition::{PartitionMachine, PartitionSettings};
 use balsa_state::Machine;
 use balsa_storage::disk::sim::SimDisk;
@@ -114,6 +115,9 @@ impl World {
             let nodes = draw_members(group, &options, &mut draws);
             let state = match group {
                 0 => Machine::initial_catalog(),
+                group if options.keys == Some(GroupId(group)) => {
+                    Machine::initial_partition(GroupId(group), TopicKind::Keys, 0)
+                }
                 group => {
                     let settings = partition_settings(GroupId(group), &mut draws);
                     shared.ledgers.entry(settings.group).or_default().settings = Some(settings);
@@ -617,6 +621,10 @@ fn draw_members(group: u64, options: &Options, chance: &mut Chance) -> Vec<u32> 
     while group > 0 && nodes.len() > replicas as usize {
         let at = chance.below(nodes.len() as u64) as usize;
         nodes.remove(at);
+    }
+    if options.is_scripted && group > 0 {
+        // The first voter is the preferred leader, so this spreads the leaders over the nodes.
+        nodes.rotate_left((group - 1) as usize % replicas as usize);
     }
     nodes
 }

@@ -1,40 +1,39 @@
-//! A scenario's clients. Each appends one record at a time, and follows the nodes' hints to the leader. It never repeats an
-//! append that may have happened, so each ends as acknowledged, refused or unknown.
+//! The appends and reads of a scenario's clients. Each client makes one at a time, and the ledger checks each response.
+//!
+//! `calls` carries the requests, and `workers` gets a client its lock first.
 
-use super::{Action, Run};
-use crate::core::shared::Reply;
-use crate::story::PARTITION;
-use crate::timeline::{Append, Outcome, NAME_PREFIX};
+use super::calls::{Call, Purpose};
+use super::workers::Worker;
+use super::{Action, ClientKind, Kind, Run};
+use crate::core::ledger::{check_tail, Ledger};
+use crate::rule::{self, Rule};
+use crate::timeline::{Append, Outcome, Rejected, NAME_PREFIX};
 use balsa_batch::{BatchBuilder, RecordRef};
-use balsa_common::results::CommandResult;
-use balsa_group::effects::{Answer, ProposeError, Token};
+use balsa_common::ids::{GroupId, Offset};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::effects::Answer;
 use balsa_state::partition::command::{AppendCommand, PartitionCommand};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Between a client's appends, on average.
-const PAUSE_US: u64 = 100_000;
-const TIMEOUT_US: u64 = 2_000_000;
+/// Between a client's appends or reads, on average.
+const REST_US: u64 = 100_000;
+const READ_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
-pub(super) struct Client {
-    /// The nodes that it cannot reach, once for each fault that causes it.
-    pub unreachable: Vec<u32>,
+pub(super) struct ClientState {
     /// The appends that reached a node of a minority, and those that such a node acknowledged.
     pub to_minority: BTreeSet<u64>,
     pub from_minority: BTreeSet<u64>,
-    number: u64,
+    /// The node to ask first.
+    pub nodes: BTreeMap<GroupId, u32>,
+    pub worker: Worker,
+    /// Of its latest append or read.
+    pub number: u64,
     began_us: u64,
-    node: u32,
-    tried: BTreeSet<u32>,
-    attempt: Option<Token>,
-    /// Once a node has taken the attempt: whether it has been in a minority ever since.
-    taken_in_minority: Option<bool>,
-}
-
-impl Client {
-    pub(super) fn is_waiting(&self) -> bool {
-        self.attempt.is_some()
-    }
+    token: Option<u64>,
+    /// The offsets from which a reader continues.
+    read_from: BTreeMap<GroupId, u64>,
+    has_started: bool,
 }
 
 pub(super) fn payload(client: usize, number: u64) -> u64 {
@@ -42,149 +41,141 @@ pub(super) fn payload(client: usize, number: u64) -> u64 {
 }
 
 impl Run<'_> {
-    pub(super) fn start_clients(&mut self) {
-        for client in 0..self.clients.len() {
-            self.clients[client].node = 1 + client as u32 % self.scenario.nodes;
-            self.pause(client);
-        }
+    /// A worker checks its lease before the wait and not after it, so a pause always falls between its check and its append.
+    pub(super) fn rest(&mut self, client: usize) {
+        self.check_lease(client);
+        let rest_us = self.chance.within(REST_US * 3 / 4..REST_US * 5 / 4);
+        self.after(rest_us, Action::Work { client });
     }
 
-    fn pause(&mut self, client: usize) {
-        let pause_us = self.chance.within(PAUSE_US * 3 / 4..PAUSE_US * 5 / 4);
-        self.after(pause_us, Action::Append { client });
+    pub(super) fn work(&mut self, client: usize) {
+        if !self.clients[client].has_started && self.is_bootstrapping() {
+            return self.rest(client);
+        }
+        self.clients[client].has_started = true;
+        let design = &self.scenario.clients[client];
+        let token = self.token_of(client);
+        if let (Some(lock), None) = (&design.lock, token) {
+            return self.take_lock_step(client, lock);
+        }
+        let state = &mut self.clients[client];
+        let group = design.partitions[state.number as usize % design.partitions.len()];
+        state.number += 1;
+        state.began_us = self.world.shared.now;
+        state.token = token;
+        if matches!(design.kind, ClientKind::Reader | ClientKind::ConditionalWriter) {
+            let floor = self.ledger(group).acknowledged;
+            return self.call(client, group, Purpose::Read { floor }, None);
+        }
+        self.append(client, group, None);
     }
 
-    pub(super) fn begin_append(&mut self, client: usize) {
-        // Clients start once the new cluster serves.
-        if self.clients[client].number == 0 && self.began_us.is_empty() && self.world.leader_of(PARTITION).is_none() {
-            return self.pause(client);
-        }
-        let at = &mut self.clients[client];
-        (at.number, at.began_us) = (at.number + 1, self.world.shared.now);
-        at.tried.clear();
-        self.try_node(client, None);
+    /// Clients start once the new cluster serves, or once a fault may keep it from that. The distance between sites does not.
+    fn is_bootstrapping(&self) -> bool {
+        let mut faults = self.began_us.keys().map(|index| &self.scenario.faults[*index]);
+        faults.all(|fault| fault.kind == Kind::Delay && !fault.on.is_empty())
+            && self.scenario.raft_groups().any(|(group, _)| self.world.leader_of(group).is_none())
     }
 
-    /// Asks each node at most once: the hinted one, else the one asked last, else the next.
-    fn try_node(&mut self, client: usize, hint: Option<u32>) {
-        let (attempt, at) = (self.next_token(), &mut self.clients[client]);
-        let mut nodes = hint.into_iter().chain(at.node..=self.scenario.nodes).chain(1..at.node);
-        let Some(node) = nodes.find(|node| !at.tried.contains(node) && !at.unreachable.contains(node)) else {
-            let denied = self.world.shared.ledgers.entry(PARTITION).or_default().denied(&[payload(client, at.number)]);
-            denied.unwrap_or_else(|(rule, what)| self.world.shared.broke(rule, &[], what));
-            return self.finish(client, Outcome::Refused);
-        };
-        at.tried.insert(node);
-        (at.node, at.attempt, at.taken_in_minority) = (node, Some(attempt), None);
-        let latency_us = self.world.shared.client_latency();
-        self.after(latency_us, Action::Arrive { client, attempt });
-        self.after(TIMEOUT_US, Action::TimeOut { client, attempt });
-    }
-
-    /// A paused node's requests are dropped when their clients time out.
-    pub(super) fn arrive(&mut self, client: usize, attempt: Token) {
-        let Client { node, number, .. } = self.clients[client];
-        if self.clients[client].attempt != Some(attempt) {
-            return;
-        }
-        if !self.world.is_up(node) || self.clients[client].unreachable.contains(&node) {
-            return self.try_node(client, None);
-        }
-        let paused_us = self.world.nodes[node as usize].paused_until.saturating_sub(self.now_us());
-        if paused_us > 0 {
-            return self.after(paused_us, Action::Arrive { client, attempt });
-        }
-        let is_in_minority = self.is_in_minority(node);
-        self.clients[client].to_minority.extend(is_in_minority.then_some(number));
-        self.clients[client].taken_in_minority = Some(is_in_minority);
-        let name = format!("{NAME_PREFIX}{} {number};", self.scenario.clients[client]);
-        let (value, mut batch) =
-            ([&payload(client, number).to_le_bytes(), name.as_bytes()].concat(), BatchBuilder::new());
+    fn append(&mut self, client: usize, group: GroupId, expected: Option<Offset>) {
+        let ClientState { number, token, .. } = self.clients[client];
+        let design = &self.scenario.clients[client];
+        let name = format!("{NAME_PREFIX}{} {number};", design.name);
+        let value = [&payload(client, number).to_le_bytes(), name.as_bytes()].concat();
+        let mut batch = BatchBuilder::new();
         batch.push(RecordRef { value: Some(&value), ..RecordRef::default() }).expect("a small record fits");
-        let append =
-            PartitionCommand::Append(AppendCommand { expected_offset: None, fence: None, batch: batch.build() });
-        self.world.with(node, None, |process, shared| {
-            if !process.on_append(PARTITION, append.encode().into(), attempt, shared) {
-                process.refuse(attempt, shared);
-            }
-        });
+        let fence = design.lock.as_ref().filter(|lock| lock.is_fenced).zip(token).map(|(lock, it)| lock.fence(it));
+        let append = PartitionCommand::Append(AppendCommand { expected_offset: expected, fence, batch: batch.build() });
+        self.call(client, group, Purpose::Append { expected }, Some(append.encode()));
     }
 
-    /// An append may commit while its node briefly reaches a majority.
-    pub(super) fn note_majorities(&mut self) {
-        for client in 0..self.clients.len() {
-            if self.clients[client].taken_in_minority == Some(true) {
-                self.clients[client].taken_in_minority = Some(self.is_in_minority(self.clients[client].node));
+    pub(super) fn on_append(&mut self, call: &Call, expected: Option<Offset>, response: Result<Answer, Outcome>) {
+        let number = self.clients[call.client].number;
+        let payloads = [payload(call.client, number)];
+        let (outcome, rejection) = match response {
+            Ok(Answer::Applied { result: CommandResult::Appended { offset, .. }, .. }) => {
+                let was_minority = call.taken_in_minority == Some(true);
+                self.clients[call.client].from_minority.extend(was_minority.then_some(number));
+                let stored = self.ledger(call.group).acknowledged(offset.0, &payloads);
+                self.note_breach(call, stored);
+                if let Some(expected) = expected.filter(|expected| *expected != offset) {
+                    let what = format!("an append expected offset {expected} and is at {offset}");
+                    self.note_breach(call, Err((rule::EXPECTED_OFFSET, what)));
+                }
+                (Outcome::Acknowledged, None)
             }
-        }
-    }
-
-    fn is_in_minority(&self, node: u32) -> bool {
-        let (world, network) = (&self.world, &self.world.shared.network);
-        let reaches = |other: &u32| {
-            let runs = world.is_up(*other) && world.nodes[*other as usize].paused_until <= self.now_us();
-            runs && !network.is_cut(node, *other) && !network.is_cut(*other, node)
+            Ok(Answer::Applied { result: CommandResult::Rejected(Rejection::Fenced { token, highest }), .. }) => {
+                let what =
+                    format!("is fenced: append {number} has token {token}, and the partition has seen {highest}");
+                self.tell_of(call.client, "client", &what);
+                self.clients[call.client].worker.distrust_lease();
+                (Outcome::Refused, Some(Rejected::Fenced))
+            }
+            Ok(Answer::Applied { result: CommandResult::Rejected(Rejection::WrongExpectedOffset { .. }), .. }) => {
+                (Outcome::Refused, Some(Rejected::Conflict))
+            }
+            Ok(_) => (Outcome::Refused, None),
+            Err(outcome) => (outcome, None),
         };
-        2 * (1..=self.scenario.nodes).filter(reaches).count() <= self.scenario.nodes as usize
+        if outcome == Outcome::Refused {
+            let denied = self.ledger(call.group).denied(&payloads);
+            self.note_breach(call, denied);
+        }
+        self.finish(call, outcome, rejection);
     }
 
-    pub(super) fn on_reply(&mut self, attempt: Token, reply: &Reply) {
-        let waits = |it: &Client| it.attempt == Some(attempt) && !it.unreachable.contains(&it.node);
-        let Some(client) = self.clients.iter().position(waits) else { return };
-        let Client { node, number, taken_in_minority, .. } = self.clients[client];
-        match reply {
-            Reply::Told(Answer::Applied { result: CommandResult::Appended { offset, .. }, .. }) => {
-                let was_minority = taken_in_minority == Some(true);
-                self.clients[client].from_minority.extend(was_minority.then_some(number));
-                let ledger = self.world.shared.ledgers.entry(PARTITION).or_default();
-                let stored = ledger.acknowledged(offset.0, &[payload(client, number)]);
-                stored.unwrap_or_else(|(rule, what)| self.world.shared.broke(rule, &[node], what));
-                self.finish(client, Outcome::Acknowledged);
-            }
-            Reply::Told(Answer::Failed(error)) if error.may_have_happened() => self.finish(client, Outcome::Unknown),
-            Reply::Told(Answer::Failed(ProposeError::NotLeader { leader, .. })) => {
-                self.try_node(client, leader.map(|leader| leader.node().0));
-            }
-            Reply::Told(_) | Reply::Refused => self.try_node(client, None),
+    /// The node has confirmed where the partition ends. A reader reads that far, and a conditional writer appends there.
+    pub(super) fn on_read(&mut self, call: &Call, floor: u64, response: Result<Answer, Outcome>) {
+        let is_reader = self.scenario.clients[call.client].is_reader();
+        let tail = match response {
+            Ok(Answer::ReadAt { tail, .. }) => tail,
+            Err(outcome) if is_reader => return self.finish(call, outcome, None),
+            // A conditional writer has not sent its append.
+            _ => return self.finish(call, Outcome::Refused, None),
+        };
+        self.note_breach(call, check_tail(tail.0, floor));
+        if !is_reader {
+            return self.append(call.client, call.group, Some(tail));
         }
+        let from = self.clients[call.client].read_from.insert(call.group, tail.0).unwrap_or(0);
+        self.world.with(call.node, None, |process, shared| process.read(call.group, from, READ_BYTES, shared));
+        self.finish(call, Outcome::Acknowledged, None);
     }
 
-    pub(super) fn time_out(&mut self, client: usize, attempt: Token) {
-        if self.clients[client].attempt == Some(attempt) {
-            self.finish(client, Outcome::Unknown);
-        }
+    fn ledger(&mut self, group: GroupId) -> &mut Ledger {
+        self.world.shared.ledgers.entry(group).or_default()
     }
 
-    /// The connections of a killed process are reset.
-    pub(super) fn reset_connections(&mut self, node: u32) {
-        for client in 0..self.clients.len() {
-            let at = &self.clients[client];
-            if at.attempt.is_some() && at.node == node && at.taken_in_minority.is_some() {
-                self.finish(client, Outcome::Unknown);
-            }
-        }
+    fn note_breach(&mut self, call: &Call, checked: Result<(), (Rule, String)>) {
+        checked.unwrap_or_else(|(rule, what)| self.world.shared.broke(rule, &[call.node], what));
     }
 
-    fn finish(&mut self, client: usize, outcome: Outcome) {
-        let at = &mut self.clients[client];
-        let Client { number, began_us, node, .. } = *at;
-        at.attempt = None;
-        if outcome == Outcome::Unknown {
-            at.node = node % self.scenario.nodes + 1;
-        }
-        let (shared, name) = (&mut self.world.shared, self.scenario.clients[client].clone());
-        shared.event(0, "answer", &[payload(client, number), outcome as u64], String::new);
-        let (group, ended_us) = (PARTITION.0, shared.now);
-        shared.trace.append(|| Append {
-            group,
-            client: name,
+    /// Adds an event that begins with the client's name.
+    pub(super) fn tell_of(&mut self, client: usize, kind: &'static str, what: &str) {
+        let name = &self.scenario.clients[client].name;
+        self.world.tell(0, kind, || format!("{name} {what}"));
+    }
+
+    fn finish(&mut self, call: &Call, outcome: Outcome, rejection: Option<Rejected>) {
+        let ClientState { number, began_us, token, .. } = self.clients[call.client];
+        let design = &self.scenario.clients[call.client];
+        self.world.shared.event(0, "answer", &[payload(call.client, number), outcome as u64], String::new);
+        let request = Append {
+            group: call.group.0,
+            client: design.name.clone(),
             number,
             began_us,
-            ended_us,
+            ended_us: self.now_us(),
             outcome,
-            node,
+            node: call.node,
             is_stored: None,
-        });
-        self.pause(client);
+            token,
+            rejection,
+        };
+        match design.is_reader() {
+            true => self.reads.push(request),
+            false => self.world.shared.trace.append(|| request),
+        }
+        self.rest(call.client);
     }
 }

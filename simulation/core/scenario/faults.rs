@@ -1,18 +1,22 @@
 //! Begins and ends a scenario's faults. None is skipped: a fault waits until its nodes exist, even beyond the damage budget.
+//!
+//! `links` has the faults of single links.
 
+use super::links::Link;
+use super::workers::Worker;
 use super::{Action, Run};
-use crate::core::mischief::{nodes_text, pairs, Undo};
+use crate::core::mischief::Undo;
 use crate::core::process::RESERVE_BYTES;
 use crate::core::shared::End;
 use crate::rules::Down;
 use crate::story::PARTITION;
 use crate::timeline::seconds;
-use balsa_common::ids::NodeId;
-use balsa_common::telemetry::listed;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_group::timing::{LEADER_TRANSFER_TICKS, TICK_MS};
 use balsa_storage::disk::sim::{Fault as DiskFault, FaultEffect, OperationKind};
 use serde::Deserialize;
 
-/// Between two searches for a leader or a follower.
+/// Between two searches for a leader or a follower, and between two checks of a node that stops.
 const RETRY_US: u64 = 10_000;
 /// A byte of a group commit that is neither header nor padding.
 const ROT_POSITION: u64 = 48;
@@ -22,6 +26,7 @@ const ROT_POSITION: u64 = 48;
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     Kill,
+    Stop,
     PowerLoss,
     Pause,
     Wipe,
@@ -30,6 +35,7 @@ pub enum Kind {
     PartialPartition,
     OneWayCut,
     SlowLink,
+    Flap,
     Loss,
     Delay,
     Reorder,
@@ -46,144 +52,141 @@ pub enum Kind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
     Node(u32),
-    Leader,
-    /// A running node that does not lead, and that the fault does not name otherwise.
+    Leader(GroupId),
+    /// A running node that the fault does not name otherwise, and that does not lead the first partition. If the fault names
+    /// a leader, its Raft group counts instead.
     Follower,
     Client(usize),
+    /// The client that holds the lock with this [number](super::Scenario::lock_of).
+    Holder(usize),
 }
 
 #[derive(Clone, Debug)]
 pub struct Fault {
     pub line: usize,
     pub kind: Kind,
-    pub on: Vec<Target>,
+    /// A fault of the network affects the links between these sides, or between a single one and everything else. Without any,
+    /// it affects all nodes. Other faults have one side.
+    pub on: Vec<Vec<Target>>,
     pub at_us: u64,
     /// `None` until the end.
     pub for_us: Option<u64>,
-    /// For a slow disk and a clock step.
+    /// For a slow disk, a delay and a clock step.
     pub by_us: u64,
+    /// For a clock step.
+    pub is_backward: bool,
+    /// For a link that flaps.
+    pub every_us: u64,
     /// For loss.
     pub percent: u64,
 }
 
-/// What ends a fault.
+impl Kind {
+    /// Whether it can be limited to some links.
+    pub fn is_of_links(self) -> bool {
+        use Kind::*;
+        matches!(self, SplitBrain | PartialPartition | OneWayCut | SlowLink | Flap | Loss | Delay)
+    }
+}
+
+/// What a fault affects, and what ends it.
 #[derive(Default)]
 pub(super) struct Active {
-    undo: Vec<Undo>,
-    nodes: Vec<u32>,
-    /// Clients, and the nodes that they cannot reach.
-    unreachable: Vec<(usize, u32)>,
-    is_of_network: bool,
+    pub undo: Vec<Undo>,
+    pub nodes: Vec<u32>,
+    /// Those that are paused or killed.
+    pub clients: Vec<usize>,
+    pub links: Vec<Link>,
+    /// Whether those links are cut now.
+    pub is_cut: bool,
+    pub is_of_network: bool,
 }
 
 impl Run<'_> {
-    /// The same targets as nodes and clients. `None` while one of them does not exist.
-    fn resolve(&self, targets: &[Target]) -> Option<Vec<Target>> {
-        let (leader, mut resolved) = (self.world.leader_of(PARTITION), Vec::new());
-        for target in targets {
-            let is_free = |node: &u32| {
-                let is_named = targets.iter().chain(&resolved).any(|it| *it == Target::Node(*node));
-                Some(*node) != leader && self.world.is_up(*node) && !is_named
-            };
-            let target = match target {
-                Target::Leader => Target::Node(leader?),
-                Target::Follower => {
-                    let free = leader.and(Some((1..=self.scenario.nodes).filter(is_free)))?;
-                    Target::Node(free.min_by_key(|node| self.active.values().any(|it| it.nodes.contains(node)))?)
-                }
-                Target::Node(_) | Target::Client(_) => *target,
-            };
-            resolved.extend(Some(target).filter(|it| !resolved.contains(it)));
+    /// The same sides as nodes and clients, each only once. `None` while one of them does not exist.
+    fn resolve(&self, sides: &[Vec<Target>]) -> Option<Vec<Vec<Target>>> {
+        let named = sides.concat();
+        let led = named.iter().find_map(|it| if let Target::Leader(group) = it { Some(*group) } else { None });
+        let leader = self.world.leader_of(led.unwrap_or(PARTITION));
+        let mut resolved: Vec<Vec<Target>> = vec![Vec::new(); sides.len()];
+        for (side, targets) in sides.iter().enumerate() {
+            for target in targets {
+                let taken = resolved.concat();
+                let is_free = |node: &u32| {
+                    let is_named = named.iter().chain(&taken).any(|it| *it == Target::Node(*node));
+                    Some(*node) != leader && self.world.is_up(*node) && !is_named
+                };
+                let target = match *target {
+                    Target::Leader(group) => Target::Node(self.world.leader_of(group)?),
+                    Target::Follower => {
+                        let free = leader.and(Some((1..=self.scenario.nodes).filter(is_free)))?;
+                        Target::Node(free.min_by_key(|node| self.active.values().any(|it| it.nodes.contains(node)))?)
+                    }
+                    Target::Holder(lock) => Target::Client(self.holder_of(lock)?),
+                    Target::Node(_) | Target::Client(_) => *target,
+                };
+                resolved[side].extend(Some(target).filter(|it| !taken.contains(it)));
+            }
         }
         Some(resolved)
     }
 
     pub(super) fn begin_fault(&mut self, index: usize) {
         let fault = &self.scenario.faults[index];
-        let targets = self.resolve(&fault.on);
-        let Some(active) = targets.and_then(|targets| self.apply(fault, &targets)) else {
+        let Some(active) = self.resolve(&fault.on).and_then(|sides| self.apply(fault, sides)) else {
             return self.after(RETRY_US, Action::BeginFault(index));
         };
         self.world.shared.event(0, "scripted", &[index as u64], String::new);
         self.began_us.insert(index, self.now_us());
         self.active.insert(index, active);
         self.apply_overlapping();
+        match fault.kind {
+            Kind::SplitBrain | Kind::PartialPartition | Kind::OneWayCut => self.set_cut(index, true),
+            Kind::Flap => self.flap(index),
+            _ => {}
+        }
         if let Some(for_us) = fault.for_us {
             self.after(for_us, Action::EndFault(index));
         }
     }
 
     /// `None`, without any effect, if it cannot begin yet.
-    fn apply(&mut self, fault: &Fault, targets: &[Target]) -> Option<Active> {
-        let nodes = nodes_of(targets);
+    fn apply(&mut self, fault: &Fault, sides: Vec<Vec<Target>>) -> Option<Active> {
+        if fault.kind.is_of_links() && !sides.is_empty() {
+            return self.affect_links(fault, sides);
+        }
+        let targets = sides.concat();
+        let nodes = nodes_of(&targets);
         let is_ready = |node: &u32| match fault.kind {
             Kind::RotBit => self.world.nodes[*node as usize].home.is_founded,
             Kind::Pause | Kind::SyncFails => self.world.is_up(*node),
+            Kind::Stop => self.world.nodes[*node as usize].paused_until <= self.now_us(),
             Kind::Transfer => self.world.leader_of(PARTITION).is_some(),
             _ => true,
         };
         if !nodes.iter().all(is_ready) {
             return None;
         }
-        let weather = |text: String| (Active { is_of_network: true, ..Active::default() }, text);
-        let (active, text) = match fault.kind {
-            Kind::SplitBrain | Kind::PartialPartition | Kind::OneWayCut | Kind::SlowLink => {
-                self.cut(fault.kind, targets)?
-            }
-            Kind::Loss => weather(format!("{} % of the messages between nodes are lost", fault.percent)),
-            Kind::Delay => weather("some messages between nodes are delayed".to_owned()),
-            Kind::Reorder => weather("some messages between nodes are reordered".to_owned()),
-            Kind::Double => weather("some messages between nodes arrive twice".to_owned()),
+        let text = match fault.kind {
+            Kind::Loss => format!("{} % of the messages between nodes are lost", fault.percent),
+            Kind::Delay => "some messages between nodes are delayed".to_owned(),
+            Kind::Reorder => "some messages between nodes are reordered".to_owned(),
+            Kind::Double => "some messages between nodes arrive twice".to_owned(),
             _ => {
                 let undo = nodes.iter().filter_map(|node| self.affect(fault, *node)).collect();
-                return Some(Active { undo, nodes, ..Active::default() });
+                let clients = clients_of(&targets);
+                let what = if fault.kind == Kind::Pause { "is paused" } else { "is killed" };
+                clients.iter().for_each(|client| self.tell_of(*client, "fault", what));
+                return Some(Active { undo, nodes, clients, ..Active::default() });
             }
         };
         self.world.tell(0, "fault", || text);
-        Some(active)
+        Some(Active { is_of_network: true, ..Active::default() })
     }
 
-    fn cut(&mut self, kind: Kind, targets: &[Target]) -> Option<(Active, String)> {
-        let all = (1..=self.scenario.nodes).map(Target::Node).chain((0..self.clients.len()).map(Target::Client));
-        let (ones, others) = match kind {
-            Kind::SplitBrain => (targets, Vec::from_iter(all.filter(|it| !targets.contains(it)))),
-            _ => (&targets[..1], targets[1..].to_vec()),
-        };
-        if others.is_empty() {
-            return None;
-        }
-        let (ones_text, others_text) = (self.text_of(ones), self.text_of(&others));
-        let mut links = pairs(&nodes_of(ones), &nodes_of(&others));
-        links.retain(|(from, _)| kind != Kind::OneWayCut || ones.contains(&Target::Node(*from)));
-        let mut active = Active { is_of_network: true, ..Active::default() };
-        for (clients, nodes) in [(ones, &others[..]), (&others, ones)] {
-            let clients =
-                clients.iter().filter_map(|it| if let Target::Client(client) = it { Some(*client) } else { None });
-            active
-                .unreachable
-                .extend(clients.flat_map(|client| nodes_of(nodes).into_iter().map(move |node| (client, node))));
-        }
-        active.unreachable.iter().for_each(|(client, node)| self.clients[*client].unreachable.push(*node));
-        let network = &mut self.world.shared.network;
-        if kind == Kind::SlowLink {
-            links.iter().for_each(|(from, to)| network.slow(*from, *to));
-            active.undo.push(Undo::Quicken(links));
-            return Some((active, format!("messages between {ones_text} and {others_text} take 50 to 400 ms")));
-        }
-        links.iter().for_each(|(from, to)| network.cut(*from, *to));
-        active.undo.push(Undo::Mend(links));
-        let text = match kind {
-            Kind::OneWayCut => format!("messages from {ones_text} to {others_text} are lost"),
-            _ => format!("the network separates {ones_text} from {others_text}"),
-        };
-        Some((active, text))
-    }
-
-    fn text_of(&self, targets: &[Target]) -> String {
-        let clients = self.scenario.clients.iter().enumerate().filter(|(at, _)| targets.contains(&Target::Client(*at)));
-        let nodes = Some(nodes_of(targets)).filter(|nodes| !nodes.is_empty()).map(|nodes| nodes_text(&nodes));
-        let clients = Some(listed(clients.map(|(_, name)| name))).filter(|names| !names.is_empty());
-        Vec::from_iter(nodes.into_iter().chain(clients)).join(" and ")
+    /// Whether a client is paused or killed.
+    pub(super) fn is_halted(&self, client: usize) -> bool {
+        self.active.values().any(|it| it.clients.contains(&client))
     }
 
     fn affect(&mut self, fault: &Fault, node: u32) -> Option<Undo> {
@@ -224,13 +227,21 @@ impl Run<'_> {
                 (format!("the disk of node {node} begins to confirm syncs without writing"), None)
             }
             Kind::ClockStep => {
-                at.clock_offset_ms += (fault.by_us / 1_000) as i64;
-                (format!("the clock of node {node} jumps ahead by {}", seconds(fault.by_us)), None)
+                let (sign, direction) = if fault.is_backward { (-1, "back") } else { (1, "ahead") };
+                at.clock_offset_ms += sign * (fault.by_us / 1_000) as i64;
+                (format!("the clock of node {node} jumps {direction} by {}", seconds(fault.by_us)), None)
+            }
+            Kind::Stop if at.process.is_some() => {
+                self.begin_graceful_stop(node);
+                return None;
             }
             Kind::Transfer => {
-                world.with(world.leader_of(PARTITION)?, None, |process, shared| {
-                    process.act(PARTITION, shared, |replica| drop(replica.transfer_leader(NodeId(node))));
-                });
+                for group in (1..=world.shared.options.groups).map(GroupId) {
+                    let Some(leader) = world.leader_of(group) else { continue };
+                    world.with(leader, None, |process, shared| {
+                        process.act(group, shared, |replica| drop(replica.transfer_leader(NodeId(node))));
+                    });
+                }
                 (format!("the leader is asked to hand over to node {node}"), None)
             }
             _ => {
@@ -240,6 +251,36 @@ impl Run<'_> {
         };
         world.tell(node, "fault", || text);
         undo
+    }
+
+    fn begin_graceful_stop(&mut self, node: u32) {
+        self.world.nodes[node as usize].held_down += 1;
+        self.world.tell(node, "fault", || format!("node {node} is asked to stop"));
+        self.world.with(node, None, |process, shared| {
+            process.host.stop_leading();
+            process.turn(shared);
+        });
+        if self.stopping.insert(node) {
+            let deadline_us = self.now_us() + LEADER_TRANSFER_TICKS * TICK_MS * 1_000;
+            self.after(RETRY_US, Action::Exit { node, deadline_us });
+        }
+    }
+
+    /// A node that stops exits once it leads nothing and has answered its clients, or else at the deadline.
+    pub(super) fn exit_when_idle(&mut self, node: u32, deadline_us: u64) {
+        if let Some(process) = &self.world.nodes[node as usize].process {
+            let is_busy = process.host.led() > 0 || !self.attempts_at(node).is_empty();
+            if is_busy && self.now_us() < deadline_us {
+                return self.after(RETRY_US, Action::Exit { node, deadline_us });
+            }
+            self.world.tell(node, "fault", || format!("node {node} exits"));
+            self.world.end(node, End::Kill);
+            self.reset_connections(node);
+            // The fault may have ended meanwhile. If not, it still keeps the node from starting.
+            self.world.nodes[node as usize].start_due = false;
+            self.world.start_later(node, 0);
+        }
+        self.stopping.remove(&node);
     }
 
     fn stop(&mut self, kind: Kind, node: u32) {
@@ -293,7 +334,8 @@ impl Run<'_> {
             at.last_honest_state.take_if(|_| own.clone().all(|it| it.kind != Kind::LyingDisk));
             self.world.set_pace(node);
         }
-        let active = || self.active.keys().map(|index| &self.scenario.faults[*index]);
+        self.world.shared.network.impairments = self.impairments();
+        let active = || self.active.keys().map(|index| &self.scenario.faults[*index]).filter(|it| it.on.is_empty());
         let has = |kind| active().any(|fault| fault.kind == kind);
         let network = &mut self.world.shared.network;
         network.loss = 10 * active().filter(|it| it.kind == Kind::Loss).map(|it| it.percent).max().unwrap_or(0);
@@ -301,21 +343,26 @@ impl Run<'_> {
     }
 
     pub(super) fn end_fault(&mut self, index: usize) {
-        let Some(Active { undo, nodes, unreachable, is_of_network }) = self.active.remove(&index) else { return };
+        self.set_cut(index, false);
+        let Some(Active { undo, nodes, clients, is_of_network, .. }) = self.active.remove(&index) else { return };
         let (kind, began) = (self.scenario.faults[index].kind, seconds(self.began_us[&index]));
         undo.into_iter().for_each(|undo| self.world.revert(undo));
         self.apply_overlapping();
         if is_of_network {
             self.world.tell(0, "repair", || format!("the network fault that began at {began} ends"));
         }
-        for (client, node) in unreachable {
-            let nodes = &mut self.clients[client].unreachable;
-            nodes.iter().position(|it| *it == node).map(|at| nodes.swap_remove(at));
+        for client in clients {
+            self.tell_of(client, "repair", if kind == Kind::Pause { "resumes" } else { "starts" });
+            if kind == Kind::Kill {
+                self.clients[client].worker = Worker::default();
+            }
+            // Those of clients that are still halted are postponed again.
+            std::mem::take(&mut self.postponed).into_iter().for_each(|action| self.after(0, action));
         }
         for node in nodes {
             let at = &mut self.world.nodes[node as usize];
             match kind {
-                Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::RotBit => {
+                Kind::Kill | Kind::Stop | Kind::PowerLoss | Kind::Wipe | Kind::RotBit => {
                     (at.held_down, at.start_due) = (at.held_down - 1, false);
                     self.world.start_later(node, 0);
                 }
@@ -333,6 +380,10 @@ impl Run<'_> {
     }
 }
 
-fn nodes_of(targets: &[Target]) -> Vec<u32> {
+pub(super) fn nodes_of(targets: &[Target]) -> Vec<u32> {
     targets.iter().filter_map(|it| if let Target::Node(node) = it { Some(*node) } else { None }).collect()
+}
+
+pub(super) fn clients_of(targets: &[Target]) -> Vec<usize> {
+    targets.iter().filter_map(|it| if let Target::Client(client) = it { Some(*client) } else { None }).collect()
 }

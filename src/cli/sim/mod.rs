@@ -1,6 +1,7 @@
 //! `balsa sim`: runs a scenario or random faults in the simulator's core world, and tells what happened.
 
 mod file;
+mod tables;
 
 use super::exit::Failure;
 use super::output::{counted, grouped};
@@ -16,6 +17,7 @@ use balsa_simulation::trace::Detail;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::Args;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,12 +37,13 @@ network and disks. The same seed and build give the same run. The exit code is
 
 Examples:
   balsa sim split-brain
+  balsa sim paused-lock-holder
   balsa sim split-brain --print > my-outage.toml
   balsa sim my-outage.toml --seed 7 --report run.html
   balsa sim --seeds 1000 --nodes 5 --faults power-loss,partial-partition")]
 pub(super) struct SimArgs {
-    /// A scenario file, or one of leader-crash, split-brain, partial-partition, power-failure, corrupt-disk and lying-disks
-    /// [default: random faults]
+    /// A scenario file, or one of leader-crash, split-brain, partial-partition, power-failure, corrupt-disk, lying-disks,
+    /// paused-lock-holder, fenced-lock-holder, rolling-restart and three-sites [default: random faults]
     scenario: Option<PathBuf>,
     /// The seed, or the first one [default: 1]
     #[arg(long, value_name = "K", value_parser = values::between::<u64>(0, i64::MAX))]
@@ -111,7 +114,8 @@ impl Plan {
             Plan::Scenario(scenario) => {
                 let story = scenario.run(seed);
                 let faults = if story.has_passed() { Vec::new() } else { scenario.shrink(seed, &story, progress) };
-                let needed = match &Vec::from_iter(faults.iter().map(|fault| fault.line))[..] {
+                let lines = BTreeSet::from_iter(faults.iter().map(|fault| fault.line));
+                let needed = match &Vec::from_iter(lines)[..] {
                     [] => None,
                     [line] => Some(format!("it needs the fault on line {line}")),
                     lines => Some(format!("it needs the faults on lines {}", listed(lines))),
@@ -215,6 +219,9 @@ pub(super) fn run(common: &Common, args: &SimArgs) -> Result<(), Failure> {
     let seed = failed.unwrap_or(first);
     let (story, needed) = plan.tell(seed);
     let (mut json, mut text) = (story.summary(), story.text());
+    if let Plan::Scenario(scenario) = &plan {
+        tables::add(scenario, &story.timeline, &mut json, &mut text);
+    }
     json["seed"] = json!(seed);
     if let Some(needed) = needed {
         text += &format!("\n\nShrunk: {needed}.");
@@ -246,6 +253,8 @@ fn write_report(file: &Path, story: &Story, args: &SimArgs) -> Result<(), Failur
 
 #[cfg(test)]
 mod tests {
+    mod designs;
+
     use super::*;
 
     fn failures(text: &str) -> Vec<String> {
@@ -258,8 +267,9 @@ mod tests {
         for (name, text) in BUILT_IN {
             let scenario = file::parse(name, text, None).unwrap();
             let story = scenario.run(1);
-            assert_eq!(story.has_passed(), name != "lying-disks", "{}", story.text());
-            if !story.has_passed() {
+            let fails = ["lying-disks", "paused-lock-holder"].contains(&name);
+            assert_eq!(story.has_passed(), !fails, "{}", story.text());
+            if name == "lying-disks" {
                 let lost =
                     story.timeline.appends.iter().find(|it| it.is_stored == Some(false) && it.ended_us < 3_000_000);
                 assert!(story.text().contains(&format!("\"client {}\"", lost.unwrap().number)), "{}", story.text());
