@@ -8,7 +8,7 @@ use balsa::simulation::story::Story;
 use std::path::Path;
 
 /// Prints the faults that a failure needs, and returns the run that has only those.
-pub fn shrink(failed: &Report, request: &Request) -> Option<core::Variant> {
+pub fn shrink(failed: &Report, request: &Request) -> Option<core::Shrunk> {
     failed.violation.as_ref().filter(|violation| failed.world == World::Core && violation.rule != rule::STUCK)?;
     let (mut progress, mut attempts) = (Progress::new(), 0);
     let shrunk = core::shrink(request, None, || {
@@ -17,16 +17,17 @@ pub fn shrink(failed: &Report, request: &Request) -> Option<core::Variant> {
     })?;
     progress.clear();
     print::line(&format!("  shrunk   {}", shrunk.text()));
-    Some(shrunk.variant)
+    Some(shrunk)
 }
 
 /// Returns whether the file was written.
-pub fn write_report(file: &Path, world: &Registered, request: &Request, shrunk: Option<core::Variant>) -> bool {
+pub fn write_report(file: &Path, world: &Registered, request: &Request, shrunk: Option<core::Shrunk>) -> bool {
     let (_kept, request) = (panics::keep_for_now(), Request { detail: Detail::Timeline, ..request.clone() });
-    let report = match shrunk {
-        Some(variant) => core::run_variant(&request, &variant).0,
+    let report = match &shrunk {
+        Some(shrunk) => core::run_variant(&request, &shrunk.variant).0,
         None => sweep::run_once(world, &request),
     };
-    let written = std::fs::write(file, Story::of(report).html());
+    let needed = shrunk.map(|shrunk| shrunk.text());
+    let written = std::fs::write(file, Story::of(report).html(needed.as_deref()));
     written.inspect_err(|error| eprintln!("cannot write {}: {error}", file.display())).is_ok()
 }

@@ -23,6 +23,16 @@ pub struct Timeline {
     /// By Raft group and node.
     pub steps: BTreeMap<u64, BTreeMap<u32, Vec<Step>>>,
     pub appends: Vec<Append>,
+    pub pauses: Vec<Pause>,
+}
+
+/// A paused node's replicas keep their roles, so a pause is no [`Step`].
+#[derive(Debug, Serialize)]
+pub struct Pause {
+    pub node: u32,
+    pub from_us: u64,
+    /// `None` if it lasts until the end.
+    pub to_us: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -44,6 +54,8 @@ pub enum Role {
     Candidate,
     Leader,
     Down,
+    /// The node lost its disk, and its replica is not rebuilt yet.
+    Wiped,
     /// The node has no replica of the group.
     Absent,
 }
@@ -143,7 +155,7 @@ impl Timeline {
                 (false, format!("node {node} exits: {}", text().trim_start_matches("to start: ")))
             }
             "wiped" => {
-                self.set_role(at_us, node, Role::Absent);
+                self.set_role(at_us, node, Role::Wiped);
                 (false, format!("node {node} is replaced by an empty one"))
             }
             "up" | "start" if self.marks.iter().any(|it| it.node == node) => (true, format!("node {node} starts")),
@@ -152,9 +164,20 @@ impl Timeline {
         self.marks.push(Mark { at_us, node, is_repair, is_of_client: kind == "client", text });
     }
 
+    /// Does nothing if the node is in that state already.
+    pub fn set_paused(&mut self, at_us: u64, node: u32, is_paused: bool) {
+        match self.pauses.iter().position(|it| it.node == node && it.to_us.is_none()) {
+            None if is_paused => self.pauses.push(Pause { node, from_us: at_us, to_us: None }),
+            Some(current) if !is_paused => self.pauses[current].to_us = Some(at_us),
+            _ => {}
+        }
+    }
+
+    /// For a node whose process has stopped.
     fn set_role(&mut self, at_us: u64, node: u32, role: Role) {
+        self.set_paused(at_us, node, false);
         for steps in self.steps.values_mut().filter_map(|nodes| nodes.get_mut(&node)) {
-            if let Some(before) = steps.last().filter(|it| ![role, Role::Absent].contains(&it.role)) {
+            if let Some(before) = steps.last().filter(|it| ![role, Role::Wiped, Role::Absent].contains(&it.role)) {
                 steps.push(Step { role, ..before.continued(at_us) });
             }
         }

@@ -57,6 +57,13 @@ impl Trace {
         }
     }
 
+    /// Passes the start or the end of a node's pause to the timeline.
+    pub fn set_paused(&mut self, now_us: u64, node: u32, is_paused: bool) {
+        if let Some(timeline) = &mut self.timeline {
+            timeline.set_paused(now_us, node, is_paused);
+        }
+    }
+
     /// Ends the timeline.
     pub fn take_timeline(&mut self) -> Option<Timeline> {
         self.timeline.take()

@@ -457,6 +457,7 @@ impl World {
         if self.is_up(node) {
             self.struck(FaultClass::Pause);
             self.tell(node, "fault", || format!("node {node} is paused for {}", seconds(lasts_us)));
+            self.shared.trace.set_paused(self.shared.now, node, true);
             // A shorter pause within a longer one ends nothing.
             let until = &mut self.nodes[node as usize].paused_until;
             *until = (*until).max(self.shared.now + lasts_us);

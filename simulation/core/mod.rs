@@ -41,7 +41,7 @@ use crate::run::{Report, Request, Violation, World as WorldName};
 use crate::trace::Trace;
 pub use chance::Chance;
 use options::Options;
-pub use shrinking::{shrink, FaultPlan};
+pub use shrinking::{shrink, FaultPlan, Shrunk};
 use std::panic::{catch_unwind, AssertUnwindSafe};
 use world::World;
 

@@ -364,6 +364,7 @@ impl World {
 
     /// A node's pause is over: what came meanwhile happens now, in order.
     pub fn resume(&mut self, node: u32) {
+        self.shared.trace.set_paused(self.shared.now, node, false);
         let at = &mut self.nodes[node as usize];
         at.paused_until = 0;
         for event in std::mem::take(&mut at.held) {

@@ -455,6 +455,7 @@ impl Machine {
             return false;
         }
         state.process = Process::Paused;
+        self.stage.lock().trace.set_paused(now_us(), self.id, true);
         Handle::current().pause(self.sim);
         true
     }
@@ -463,6 +464,7 @@ impl Machine {
         let mut state = self.state();
         if state.process == Process::Paused {
             state.process = Process::Running;
+            self.stage.lock().trace.set_paused(now_us(), self.id, false);
             Handle::current().resume(self.sim);
         }
     }

@@ -195,6 +195,7 @@ impl Run<'_> {
         let (text, undo) = match fault.kind {
             Kind::Pause => {
                 at.paused_until = at.paused_until.max(now_us + fault.for_us.unwrap_or(u64::MAX / 2));
+                world.shared.trace.set_paused(now_us, node, true);
                 (format!("node {node} is paused"), None)
             }
             Kind::DiskSlow => {

@@ -2,6 +2,7 @@
 //!
 //! Stopped nodes restart after a while. A node may refuse to start only because of an injected fault.
 
+use super::super::stage::now_us;
 use super::super::upgrades::names_others;
 use super::{Action, End, FaultClass, Machine, Process, Strikes, Struck};
 use crate::rule;
@@ -70,6 +71,7 @@ impl Strikes {
         let machine = self.machine(node);
         machine.end(End::Kill);
         machine.wipe();
+        self.stage.lock().trace.note(now_us(), node, "wiped", String::new);
         self.stage.lock().rules.node_lost(node);
         self.damaged.insert(node);
         Some((node, String::new()))
