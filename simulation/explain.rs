@@ -28,6 +28,6 @@ pub fn write_report(file: &Path, world: &Registered, request: &Request, shrunk: 
         None => sweep::run_once(world, &request),
     };
     let needed = shrunk.map(|shrunk| shrunk.text());
-    let written = std::fs::write(file, Story::of(report).html(needed.as_deref()));
+    let written = std::fs::write(file, Story::of(report).html(needed.as_deref(), ""));
     written.inspect_err(|error| eprintln!("cannot write {}: {error}", file.display())).is_ok()
 }

@@ -2,7 +2,7 @@
 
 use crate::rule;
 use crate::run::{Report, Violation};
-use crate::timeline::{seconds, Append, Outcome, Role, Step, Timeline};
+use crate::timeline::{seconds, Append, Outcome, Rejected, Role, Step, Timeline};
 use balsa_common::ids::GroupId;
 use serde::Serialize;
 use serde_json::{json, Value};
@@ -180,14 +180,15 @@ impl Story {
         })
     }
 
-    /// A page that needs no other file. `shrunk` names the faults that a failure needs.
-    pub fn html(&self, shrunk: Option<&str>) -> String {
+    /// A page that needs no other file. `shrunk` names the faults that a failure needs, and `tables` is further text.
+    pub fn html(&self, shrunk: Option<&str>, tables: &str) -> String {
         let Story { title, setup, checks, timeline, .. } = self;
         let run = json!({
             "title": title,
             "setup": setup,
             "checks": checks,
             "shrunk": shrunk,
+            "tables": tables,
             "events": self.events(),
             "append_totals": self.append_totals(),
             "append_rows": self.append_rows(),
@@ -218,7 +219,11 @@ fn fate(append: &Append) -> String {
     match (append.outcome, append.is_stored) {
         (Outcome::Acknowledged, Some(false)) => format!("acknowledged by node {}, and LOST", append.node),
         (Outcome::Acknowledged, _) => format!("acknowledged by node {}", append.node),
-        (Outcome::Refused, _) => "refused".to_owned(),
+        (Outcome::Refused, _) => match append.rejection {
+            Some(Rejected::Fenced) => "refused by the fence".to_owned(),
+            Some(Rejected::Conflict) => "refused as a conflict".to_owned(),
+            None => "refused".to_owned(),
+        },
         (Outcome::Unknown, Some(true)) => "unknown; it was stored".to_owned(),
         (Outcome::Unknown, Some(false)) => "unknown; it was not stored".to_owned(),
         (Outcome::Unknown, None) => "unknown".to_owned(),

@@ -34,7 +34,7 @@ const find = (selector) => /** @type {HTMLInputElement} */ (document.querySelect
 /** @param {number} us */
 const seconds = (us, digits = 2) => `${(us / 1e6).toFixed(digits)} s`;
 
-/** @type {{title: string, setup: string, checks: Check[], shrunk: string | null, events: Subject[],
+/** @type {{title: string, setup: string, checks: Check[], shrunk: string | null, tables: string, events: Subject[],
  *   append_totals: string, append_rows: AppendRow[], timeline: Timeline}} */
 const run = JSON.parse(find("#run").textContent ?? "");
 const { timeline } = run;
@@ -363,6 +363,7 @@ function listChecks() {
 }
 
 function listAppends() {
+  find("#tables").textContent = run.tables;
   find("#totals").textContent = run.append_totals;
   if (!run.append_rows.length) return;
   const table = find("#appends table");
@@ -395,7 +396,7 @@ find("#setup").textContent = run.setup;
 listChecks();
 listAppends();
 for (const group of Object.keys(timeline.steps)) {
-  const option = add(find("#group"), "option", { value: group }, group === "0" ? "cluster metadata" : `Raft group ${group}`);
+  const option = add(find("#group"), "option", { value: group }, group === "0" ? "cluster metadata" : run.timeline.group_names[group] ?? `Raft group ${group}`);
   option.toggleAttribute("selected", group === "1");
 }
 find("#group").onchange = () => {

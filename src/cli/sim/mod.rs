@@ -214,7 +214,7 @@ pub(super) fn run(common: &Common, args: &SimArgs) -> Result<(), Failure> {
             (counted(count, "seed"), grouped(first + count - 1), began.elapsed().as_secs_f64());
         let text = format!("{seeds} passed every check in {seconds:.1} s, from {} to {last}", grouped(first));
         common.print(json!({"passed": true, "seed": first, "seeds": count}), &text)?;
-        return args.report.iter().try_for_each(|file| write_report(file, &plan.tell(first).0, None, args));
+        return args.report.iter().try_for_each(|file| write_report(file, &plan, &plan.tell(first).0, None, args));
     }
     let seed = failed.unwrap_or(first);
     let (story, needed) = plan.tell(seed);
@@ -228,7 +228,7 @@ pub(super) fn run(common: &Common, args: &SimArgs) -> Result<(), Failure> {
         json["shrunk"] = json!(needed);
     }
     common.print(json, &text)?;
-    args.report.iter().try_for_each(|file| write_report(file, &story, needed.as_deref(), args))?;
+    args.report.iter().try_for_each(|file| write_report(file, &plan, &story, needed.as_deref(), args))?;
     match (story.has_passed(), &plan) {
         (true, _) => Ok(()),
         (false, Plan::Scenario(_)) => Err(Failure::failed(format!("a check failed; --seed {seed} repeats this run"))),
@@ -238,7 +238,7 @@ pub(super) fn run(common: &Common, args: &SimArgs) -> Result<(), Failure> {
     }
 }
 
-fn write_report(file: &Path, story: &Story, shrunk: Option<&str>, args: &SimArgs) -> Result<(), Failure> {
+fn write_report(file: &Path, plan: &Plan, story: &Story, shrunk: Option<&str>, args: &SimArgs) -> Result<(), Failure> {
     if args
         .scenario
         .as_ref()
@@ -247,7 +247,11 @@ fn write_report(file: &Path, story: &Story, shrunk: Option<&str>, args: &SimArgs
     {
         return Err(Failure::usage("--report names the scenario's own file; no report was written"));
     }
-    std::fs::write(file, story.html(shrunk))
+    let tables = match plan {
+        Plan::Scenario(scenario) => tables::paragraphs(scenario, &story.timeline),
+        Plan::Random { .. } => String::new(),
+    };
+    std::fs::write(file, story.html(shrunk, tables.trim_start()))
         .map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))
 }
 

@@ -88,12 +88,19 @@ pub(super) fn add(scenario: &Scenario, timeline: &Timeline, json: &mut Value, te
     json["clients"] = json!(tallies);
     json["leaders"] = json!(leaders);
     json["holds"] = json!(timeline.holds);
-    if needs_tables(scenario) {
-        let mut tables = format!("\n\n{}", clients_table(&tallies).text());
-        if timeline.group_names.len() > 1 {
-            tables += &format!("\n\n{}", leaders_table(timeline).text());
-        }
-        // The checks stay the last paragraph.
-        text.insert_str(text.rfind("\n\n").unwrap_or(text.len()), &tables);
+    // The checks stay the last paragraph.
+    text.insert_str(text.rfind("\n\n").unwrap_or(text.len()), &paragraphs(scenario, timeline));
+}
+
+/// Each table follows an empty line.
+pub(super) fn paragraphs(scenario: &Scenario, timeline: &Timeline) -> String {
+    if !needs_tables(scenario) {
+        return String::new();
     }
+    let tallies = Vec::from_iter(scenario.clients.iter().map(|client| tally(client, timeline)));
+    let mut tables = format!("\n\n{}", clients_table(&tallies).text());
+    if timeline.group_names.len() > 1 {
+        tables += &format!("\n\n{}", leaders_table(timeline).text());
+    }
+    tables
 }
