@@ -11,7 +11,7 @@
  * @typedef {{group: number, client: string, number: number, began_us: number, ended_us: number, outcome: string,
  *   node: number, is_stored: boolean | null}} Append
  * @typedef {{end_us: number, marks: Mark[], steps: Record<string, Record<string, Step[]>>, appends: Append[],
- *   pauses: Pause[]}} Timeline
+ *   pauses: Pause[], group_names: Record<string, string>}} Timeline
  * @typedef {{name: string, passed: boolean, detail: string}} Check
  * @typedef {{first: Append, ended_us: number, numbers: string, fate: string}} AppendRow
  */
