@@ -81,7 +81,11 @@ impl Origins {
             }
         };
         // Behind a proxy, only the browser knows that the page is the node's own.
-        let is_own_page = has_own_origin(head) || header(head, "sec-fetch-site") == Some("same-origin");
+        // It may not say so when it opens a WebSocket.
+        let is_unknown_page = ["upgrade", "origin"].iter().all(|name| header(head, name).is_some())
+            && header(head, "sec-fetch-site").is_none();
+        let is_own_page =
+            has_own_origin(head) || header(head, "sec-fetch-site") == Some("same-origin") || is_unknown_page;
         let is_read_only = self.is_page_read_only && is_own_page && !is_read(head);
         is_foreign.then_some(FOREIGN_PAGE).or(is_read_only.then_some(READ_ONLY))
     }

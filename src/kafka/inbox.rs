@@ -141,10 +141,14 @@ impl<S: AsyncRead + Unpin> Inbox<S> {
     /// Runs `wait` to its end, and reads ahead meanwhile.
     pub async fn during<T>(&mut self, wait: impl Future<Output = T>) -> T {
         let mut wait = pin!(wait);
-        match self.unless_gone(&mut wait).await {
-            Some(result) => result,
-            None => wait.await,
+        if let Some(result) = self.unless_gone(&mut wait).await {
+            return result;
         }
+        // The remaining requests must still expire, because the client is sending them again.
+        let began = Instant::now();
+        let result = wait.await;
+        self.waited += began.elapsed();
+        result
     }
 
     /// The same, but `None` as soon as the client has gone.
@@ -231,6 +235,14 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_keep_ageing_after_their_client_has_gone() {
+        let node = balsa_server::stub::serving::ServingNode::among(1).await;
+        let mut inbox = Inbox::new(tokio::io::empty(), node.service.clone());
+        inbox.during(sleep(20 * SECOND)).await;
+        assert!(inbox.now() >= 20 * SECOND);
+    }
 
     #[test]
     fn unread_data_may_be_as_old_as_the_stop_but_no_older_than_the_socket_buffers_allow() {

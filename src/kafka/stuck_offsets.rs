@@ -52,7 +52,9 @@ impl Handlers {
                 if timeout(OFFSETS_TIMEOUT, changes.changed()).await.is_ok() {
                     continue;
                 }
-                if self.service.transactions().last_offsets_step(&transactional_id) == last_step {
+                // A node without a replica of the transactions cannot tell.
+                if last_step.is_some() && self.service.transactions().last_offsets_step(&transactional_id) == last_step
+                {
                     return;
                 }
             }

@@ -34,7 +34,8 @@ impl Appends<'_> {
         if offset <= start || self.service.topics().gaps_in(group).is_some() {
             return Ok(());
         }
-        let room = free_bytes.saturating_sub(status.disk.reserve_bytes / 2);
+        // The journal and a new segment take some more before the copy begins.
+        let room = free_bytes.saturating_sub(status.disk.reserve_bytes / 2) / 4 * 3;
         let least = driver.look_at_segments(group, move |segments| segments.trim_that_frees_space(start, room)).await;
         match least.map_err(|_| elsewhere())? {
             Some(least) if offset < least => Err(Cause::Invalid(format!(

@@ -22,9 +22,8 @@ pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
         }
     }
     for (&(one, other), fault) in &health.bad_links {
-        let reaches_both = |node: &NodeId| [one, other].iter().all(|end| end != node && !health.is_down(*node, *end));
         let kind = match fault {
-            LinkFault::Cut if health.running().iter().any(reaches_both) => Kind::LinkCut,
+            LinkFault::Cut if is_bridged(health, one, other) => Kind::LinkCut,
             LinkFault::Cut => Kind::NodesSeparated,
             LinkFault::Slow { is_over: false } => Kind::LinkSlow,
             LinkFault::Slow { is_over: true } => Kind::LinkRecovering,
@@ -32,4 +31,9 @@ pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
         problems.push(Problem { peer: Some(other), ..Problem::of_node(kind, one) });
     }
     problems
+}
+
+/// Whether a third node reaches both of these.
+pub(super) fn is_bridged(health: &HealthTable, one: NodeId, other: NodeId) -> bool {
+    health.running().iter().any(|node| [one, other].iter().all(|end| end != node && !health.is_down(*node, *end)))
 }

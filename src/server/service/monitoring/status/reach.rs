@@ -3,6 +3,7 @@
 //! It cannot tell their failure from its own isolation. So it calls a node down only if it has a majority itself, and
 //! none of the nodes that responded reaches that node.
 
+use super::health::is_bridged;
 use crate::service::monitoring::Monitoring;
 use crate::service::{Problem, ProblemKind};
 use balsa_client::{NodeState, NodeStatus};
@@ -12,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// The nodes that this one cannot reach.
 pub(super) struct Unreached {
-    /// Without the other ends of its cut links, which are known to run.
+    /// Without those to which only its own link is cut.
     pub nodes: Vec<NodeId>,
     /// Says that this node has no majority.
     pub minority: Option<Problem>,
@@ -30,9 +31,11 @@ impl Monitoring<'_> {
         let (health, here) = (self.service.health(), self.service.node());
         let down = statuses.iter().filter(|node| node.state == NodeState::Down).map(|node| node.id);
         let minority = self.minority(catalog, down.clone().collect());
-        let nodes = Vec::from_iter(down.filter(|node| !health.is_cut(here, *node)));
-        let are_reached = !nodes.is_empty() && nodes.iter().all(|node| reached_by_others.contains(node));
-        Unreached { may_be_running: minority.is_some() || are_reached, minority, nodes }
+        let nodes =
+            Vec::from_iter(down.filter(|node| !(health.is_cut(here, *node) && is_bridged(&health, here, *node))));
+        let is_running = |node: &NodeId| reached_by_others.contains(node) || health.is_cut(here, *node);
+        let are_running = !nodes.is_empty() && nodes.iter().all(is_running);
+        Unreached { may_be_running: minority.is_some() || are_running, minority, nodes }
     }
 
     /// The majority is that of the cluster metadata's voters. The age counts from the outage that ended it.
