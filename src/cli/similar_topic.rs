@@ -7,6 +7,7 @@ use super::exit::Failure;
 use super::Common;
 use clap::ArgMatches;
 use std::time::Duration;
+use strsim::osa_distance;
 
 /// A suggestion must not delay the error noticeably.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,31 +29,16 @@ pub(super) async fn suggest(common: &Common, topic: Option<&str>, failure: Failu
     }
 }
 
-/// Ignores case, and allows one edit per three characters, up to three edits.
+/// Ignores case, and allows one edit per three characters, up to three edits. A swap of neighbours is one edit.
 fn nearest<'a>(typed: &str, names: &[&'a str]) -> Option<&'a str> {
     if names.contains(&typed) {
         return None;
     }
     let edits_max = (typed.len() / 3).min(3);
     let candidates = names.iter().filter(|name| name.len().abs_diff(typed.len()) <= edits_max);
-    let (edits, name) = candidates.map(|name| (edit_distance(typed.as_bytes(), name.as_bytes()), *name)).min()?;
+    let typed = typed.to_ascii_lowercase();
+    let (edits, name) = candidates.map(|name| (osa_distance(&typed, &name.to_ascii_lowercase()), *name)).min()?;
     (edits <= edits_max).then_some(name)
-}
-
-/// Counts insertions, deletions, substitutions and swaps of adjacent characters.
-fn edit_distance(a: &[u8], b: &[u8]) -> usize {
-    let same = |i: usize, j: usize| a[i].eq_ignore_ascii_case(&b[j]);
-    let mut rows = vec![Vec::from_iter(0..=b.len())];
-    for i in 0..a.len() {
-        let mut row = vec![i + 1];
-        for j in 0..b.len() {
-            let edits = (rows[i][j] + usize::from(!same(i, j))).min(rows[i][j + 1] + 1).min(row[j] + 1);
-            let is_swap = i > 0 && j > 0 && same(i, j - 1) && same(i - 1, j);
-            row.push(if is_swap { edits.min(rows[i - 1][j - 1] + 1) } else { edits });
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]
