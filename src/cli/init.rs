@@ -14,7 +14,7 @@ use super::certificate::{place, Folder};
 use super::credentials::Credentials;
 use super::exit::Failure;
 use super::local::{folder, ADMINISTRATOR, PORT_DEFAULT};
-use super::output::counted;
+use super::output::{counted, quoted};
 use super::start::{host, zone};
 use super::{values, Common};
 use balsa_common::directories;
@@ -270,15 +270,6 @@ impl InitArgs {
             copies = String::from_iter(copies),
             credentials = quoted(credentials),
         )
-    }
-}
-
-/// As one word for a shell.
-pub(crate) fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-@:".contains(it)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
 

@@ -8,7 +8,7 @@ mod temporary;
 
 use super::exit::Failure;
 use super::local::{check_ports_of_new, folder, ClusterDir, FaultArgs, Faults, Nodes, ADMINISTRATOR, PORT_DEFAULT};
-use super::output::counted;
+use super::output::{counted, quoted};
 use super::{credentials, signals, values, Common};
 use balsa_common::limits::NODES_MAX;
 use clap::Args;
@@ -237,15 +237,6 @@ fn lines_of_users(cluster: &ClusterDir, credentials: &Path) -> [String; 6] {
         "    -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=billing -X sasl.password=PASSWORD -C -t access"
             .to_owned(),
     ]
-}
-
-/// A path as a shell takes it.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    match text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
 }
 
 #[cfg(test)]

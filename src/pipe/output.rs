@@ -6,6 +6,7 @@ use rustix::io::Errno;
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -253,6 +254,15 @@ pub fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
+/// A path as one word for a shell.
+pub fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    match text.chars().all(|it| it.is_alphanumeric() || "/._-@:".contains(it)) {
+        true => text,
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -263,6 +273,12 @@ mod tests {
         table.row(&[&"a", &5, &"x"]);
         table.row(&[&"access", &1234, &""]);
         assert_eq!(table.lines(), ["TOPIC   TAIL  NOTE", "a          5  x", "access  1234"]);
+    }
+
+    #[test]
+    fn a_path_is_quoted_where_a_shell_would_change_it() {
+        let quoted = ["/a-1/b_c.toml", "root@a:/etc", "/a b", "/$a", "/it's"].map(|path| quoted(Path::new(path)));
+        assert_eq!(quoted, ["/a-1/b_c.toml", "root@a:/etc", "'/a b'", "'/$a'", r"'/it'\''s'"]);
     }
 
     #[test]

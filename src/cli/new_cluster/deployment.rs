@@ -3,8 +3,8 @@
 use super::renumbered;
 use crate::certificate::{place, Folder};
 use crate::exit::Failure;
-use crate::init::quoted;
 use crate::local::{node_dir, ADMINISTRATOR};
+use crate::output::quoted;
 use balsa_common::access::ROOT;
 use balsa_node::recovery::NewNode;
 use balsa_state::access::Access;

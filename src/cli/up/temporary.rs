@@ -1,11 +1,11 @@
 //! `balsa up --temporary`: a throwaway cluster for an application's tests. Its standard output is always JSON.
 
-use super::{description, quoted, start, supervise, UpArgs, NODES_DEFAULT};
+use super::{description, start, supervise, UpArgs, NODES_DEFAULT};
 use crate::credentials::{self, Credentials};
 use crate::exit::Failure;
 use crate::local::temporary::{parent_exit, ReservedPorts, TemporaryDir};
 use crate::local::{check_ports_of_new, ClusterDir, Faults, Nodes};
-use crate::output::{stderr_is_terminal, Format};
+use crate::output::{quoted, stderr_is_terminal, Format};
 use crate::{fault, signals, Common};
 use serde_json::{json, Value};
 use std::fs;

@@ -5,12 +5,6 @@ use crate::tests::{parse, TempDir};
 use crate::CliCommand;
 
 #[test]
-fn a_path_is_quoted_where_a_shell_would_change_it() {
-    let quoted = ["/a-1/b_c.toml", "/a b", "/$a", "/it's"].map(|path| quoted(Path::new(path)));
-    assert_eq!(quoted, ["/a-1/b_c.toml", "'/a b'", "'/$a'", r"'/it'\''s'"]);
-}
-
-#[test]
 fn options_must_fit_the_folder_and_none_is_made_for_a_cluster_that_is_refused() {
     let refusal = |dir: &TempDir, options: &str| {
         let line = format!("up --dir {} {options}", dir.0.display());
