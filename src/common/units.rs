@@ -1,5 +1,6 @@
 //! Parses durations and sizes as people write them: `7d`, `1h30m`, `10GB`.
 
+use bytesize::ByteSize;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
 use std::time::Duration;
@@ -45,26 +46,11 @@ pub fn bytes(text: &str) -> Result<Limit, String> {
     if matches!(text, "none" | "-1") {
         return Ok(Limit(None));
     }
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let scale: u64 = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kb" => 1_000,
-        "kib" => 1 << 10,
-        "m" | "mb" => 1_000_000,
-        "mib" => 1 << 20,
-        "g" | "gb" => 1_000_000_000,
-        "gib" => 1 << 30,
-        "t" | "tb" => 1_000_000_000_000,
-        "tib" => 1 << 40,
-        _ => return Err("write a whole number and its unit, as in 500MB, 10GB or 1TiB".to_string()),
-    };
-    let number: Option<u64> = number.parse().ok();
-    let Some(bytes) = number.and_then(|number| number.checked_mul(scale)) else {
-        return Err("write a whole number before the unit, as in 10GB".to_string());
-    };
+    // Some people write a thousand as 1.000, and the library reads a size that is too large as the largest.
+    let size = text.parse::<ByteSize>().ok().filter(|size| !text.contains('.') && size.0 < u64::MAX);
+    let ByteSize(bytes) = size.ok_or("write a whole number and its unit, as in 500MB, 10GB or 1TiB")?;
     // It would take nearly all records away, for good.
-    if unit.is_empty() && bytes < BYTES_WITHOUT_UNIT_MIN {
+    if !text.contains(char::is_alphabetic) && bytes < BYTES_WITHOUT_UNIT_MIN {
         return Err(format!("{bytes} bytes, or {bytes}GB? Write {bytes}B or {bytes}GB"));
     }
     Ok(Limit(Some(bytes)))

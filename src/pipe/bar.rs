@@ -1,4 +1,6 @@
 //! A progress bar with total, rate and time left. It is drawn on standard error, and only if that is a terminal.
+//!
+//! `indicatif` would add four crates to the build, and still need the delay, the formats and the case without a total.
 
 use super::output::{bytes_text, clear, grouped, show};
 use std::time::{Duration, Instant};

@@ -1,5 +1,6 @@
 //! Output formatting: JSON lines and aligned tables.
 
+use bytesize::ByteSize;
 use rustix::event::{poll, PollFd, PollFlags, Timespec};
 use rustix::fs::{fstat, FileType};
 use rustix::io::Errno;
@@ -166,6 +167,8 @@ pub fn clear(shown: &mut Option<Instant>) {
 }
 
 /// A table with aligned columns. Numbers go to the right.
+///
+/// A library would replace only the padding, and needs as many lines to turn off its borders and margins.
 pub struct Table {
     heads: Vec<&'static str>,
     rows: Vec<Vec<String>>,
@@ -241,12 +244,8 @@ pub fn grouped(number: u64) -> String {
 
 /// Bytes in a unit that fits.
 pub fn bytes_text(bytes: u64) -> String {
-    match bytes {
-        0..1_000 => format!("{bytes} B"),
-        1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
-        _ => format!("{:.2} GB", bytes as f64 / 1e9),
-    }
+    let decimals = if bytes < bytesize::GB { 1 } else { 2 };
+    format!("{:.decimals$}", ByteSize(bytes).display().si())
 }
 
 /// "1 record", "2 records".
@@ -289,7 +288,7 @@ mod tests {
     #[test]
     fn bytes_are_shown_in_the_largest_unit_of_which_there_is_one() {
         let shown = [999, 1_000, 999_949, 1_000_000, 999_949_999, 1_000_000_000, 1_234_000_000_000].map(bytes_text);
-        assert_eq!(shown, ["999 B", "1.0 kB", "999.9 kB", "1.0 MB", "999.9 MB", "1.00 GB", "1234.00 GB"]);
+        assert_eq!(shown, ["999 B", "1.0 kB", "999.9 kB", "1.0 MB", "999.9 MB", "1.00 GB", "1.23 TB"]);
     }
 
     #[test]

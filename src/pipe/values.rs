@@ -93,13 +93,14 @@ mod tests {
             ("7B", 7),
             ("1 k", 1_000),
             ("2tib", 2 << 40),
+            ("4Gi", 4 << 30),
             ("1000000", 1_000_000),
         ] {
             assert_eq!(bytes(text), Ok(Limit(Some(expected))), "{text}");
         }
         assert_eq!((bytes("none"), age("none")), (Ok(Limit(None)), Ok(Limit(None))));
         assert_eq!(age("7d"), Ok(Limit(Some(7 * 86_400_000))));
-        for text in ["", "GB", "10 elephants", "-2", "99999999999TB"] {
+        for text in ["", "GB", "10 elephants", "-2", "1.000MB", "1,5GB", " 10 ", "99999999999TB"] {
             assert!(bytes(text).is_err(), "{text}");
         }
         let refused = bytes("10").expect_err("ten bytes are hardly meant");

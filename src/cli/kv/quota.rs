@@ -5,6 +5,7 @@ use crate::{values, Common};
 use balsa_client::{Keys, KeysQuota};
 use balsa_common::moment::duration_text;
 use balsa_common::wire::KeysUsage;
+use bytesize::ByteSize;
 use clap::Args;
 use serde_json::{json, Value};
 use std::time::Duration;
@@ -68,15 +69,9 @@ pub(crate) fn usage_json(usage: KeysUsage) -> Value {
 }
 
 pub(crate) fn usage_text(usage: KeysUsage) -> String {
-    let [live, quota, used] = [usage.live_bytes, usage.quota_bytes, usage.used_bytes].map(binary_text);
+    // Quotas are usually powers of two.
+    let binary = |bytes| ByteSize(bytes).display().iec();
+    let [live, quota, used] = [usage.live_bytes, usage.quota_bytes, usage.used_bytes].map(binary);
     let percent = usage.live_bytes * 100 / usage.quota_bytes.max(1);
     format!("keys use {live} of their quota of {quota} ({percent}%), and {used} with history")
-}
-
-/// Quotas are usually powers of two.
-fn binary_text(bytes: u64) -> String {
-    match [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(shift, _)| bytes >> *shift > 0) {
-        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
-        None => format!("{bytes} B"),
-    }
 }

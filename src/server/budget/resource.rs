@@ -2,6 +2,7 @@
 
 use super::Awaited;
 use balsa_common::limits::*;
+use bytesize::ByteSize;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
@@ -50,10 +51,9 @@ impl Resource {
     /// An amount with its unit.
     #[must_use]
     pub fn text(&self, amount: usize) -> String {
-        match amount {
-            _ if !self.is_bytes => amount.to_string(),
-            0..0x10_0000 => format!("{} KiB", amount.div_ceil(1 << 10)),
-            _ => format!("{} MiB", amount >> 20),
+        match self.is_bytes {
+            true => ByteSize(amount as u64).display().iec().to_string(),
+            false => amount.to_string(),
         }
     }
 }
