@@ -4,8 +4,6 @@
 //! `tampering.rs` in that directory imitates bugs inside the raft crate. A test in `tests/pure/tidy.rs` checks that
 //! this list matches the probes.
 //!
-//! The file is long because it is one table, in which bugs are looked up by name.
-//!
 //! One bug has no natural location. Replicas apply an entry in the turn in which Raft delivers it, so only the disk
 //! separates "committed" from "applied". `campaign-with-unapplied-change` therefore creates that gap first.
 

@@ -3,8 +3,6 @@
 //!
 //! A mutation searches the history for a place where it applies, and returns whether it found one. It lists every rule
 //! that may reject the result, since one defect often violates several.
-//!
-//! The file is long because it has one function for each kind of defect.
 
 use super::key_mutations as keys;
 use super::{Append, FinalLog, History, Outcome, PartitionKey, Receipt, SessionPlace, SharedPosition, Start};

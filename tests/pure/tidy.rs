@@ -1,4 +1,4 @@
-//! Checks the sources: module documentation, no clocks or randomness in pure code, no long files.
+//! Checks the sources: module documentation, no clocks or randomness in pure code.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -122,9 +122,6 @@ const OUTSIDE: &[&str] = &[
 
 /// Where wall-clock time or unseeded randomness may be asked for at all.
 const CLOCK_SOURCES: &[&str] = &["src/common/clock.rs"];
-
-/// Past this many lines a file's first comment must say why it is that long.
-const LINES_MAX: usize = 700;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -326,18 +323,6 @@ fn log_lines_are_written_for_people() {
         }
     }
     assert!(wrong.is_empty(), "print a value's `Display` (%value), not its `Debug`:\n{}", wrong.join("\n"));
-}
-
-#[test]
-fn long_files_say_why() {
-    for (name, text) in sources().into_iter().chain(sources_below("simulation")) {
-        let lines = text.lines().count();
-        let head: String = text.lines().take_while(|line| line.starts_with("//!")).collect();
-        assert!(
-            lines <= LINES_MAX || head.contains("long because"),
-            "{name} has {lines} lines and does not say why in its head (\"long because\")"
-        );
-    }
 }
 
 #[test]

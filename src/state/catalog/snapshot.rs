@@ -3,8 +3,8 @@
 //! Events are part of the state, so that a watcher can resume on a restarted node. Decoding checks limits, order and every
 //! reference, and reports the violation.
 //!
-//! The file is long because it also has the codecs of sections 1 to 10, which refer to each other. Every other codec stands
-//! beside its piece of the state.
+//! The codecs of sections 1 to 10 are here, because they refer to each other. Every other codec stands beside
+//! its piece of the state.
 
 use super::command::{catalog_members, put_list, NodeRegistration};
 use super::defaults::TopicDefaults;

@@ -1,4 +1,4 @@
-//! The catalog's rules, each told as a story. The file is long because none of them can be told without the others' helpers.
+//! The catalog's rules, each told as a story.
 
 mod moves;
 mod nodes;
