@@ -2,37 +2,38 @@
 //!
 //! It owns the Raft state, the newest log entries, the state machine, and the pending requests. It uses no file, clock
 //! or socket: time arrives as ticks, and disk reads are requested through effects. `turn` builds the effects.
+//! `startup` creates a replica, and `snapshots` validates the snapshots that it receives.
 //!
 //! Invariants: a response follows commit and apply; a message that promises durability is sent after
 //! [`Replica::persisted`]; no message is sent while our term or vote is unsynced; no entry is applied twice or out of
 //! order.
 
+mod snapshots;
+mod startup;
+
 use super::contacts::Contacts;
 use super::digests::Milestone;
 use super::effects::{Answer, ProposeError, Token};
 use super::elections::{yield_to_rival, Elections, Standing};
-use super::entry::{self, Commands, COMMAND_HEADER_LEN};
+use super::entry::{Commands, COMMAND_HEADER_LEN};
 use super::inbound::{self, StepRejection};
 use super::log_time::{ClockTrust, LogTime};
 use super::log_view::LogView;
 use super::machine::{Command, StateMachine};
-use super::membership;
 pub use super::options::{ReplicaError, ReplicaOptions};
 use super::proposals::Proposals;
 use super::quiescence::{self, Quiescence};
 use super::reads::Reads;
 pub use super::status::{MemberStatus, ReplicaStatus, Role};
-use super::terms::TermRuns;
 use balsa_common::ids::{Digest, LogIndex, ReplicaId, Term, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::limits::{COMMAND_BYTES_MAX, PROPOSALS_WAITING_MAX, READS_WAITING_MAX};
 use balsa_peers::health::HealthTable;
 use balsa_storage::journal::base::Base;
-use balsa_storage::journal::RecoveredGroup;
 use bytes::Bytes;
-use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
+use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 use raft::{RawNode, StateRole, INVALID_ID};
-use slog::{Drain, Logger};
+use slog::Logger;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -113,119 +114,7 @@ pub struct Replica<S: StateMachine> {
     pub(super) log: Logger,
 }
 
-/// The logger for the Raft library, whose messages are useful only for debugging.
-fn raft_log(log: &Logger) -> Logger {
-    if log.is_debug_enabled() {
-        return log.clone();
-    }
-    Logger::root(slog::LevelFilter::new(log.clone(), slog::Level::Error).ignore_res(), slog::o!())
-}
-
 impl<S: StateMachine> Replica<S> {
-    /// Brings a replica up from what the journal recovered and the terms of what the segments keep: runs of first index
-    /// and term that end at the base, the first one starting right before the first kept entry.
-    ///
-    /// # Errors
-    /// If what was recovered contradicts itself.
-    pub fn new(
-        options: ReplicaOptions,
-        recovered: RecoveredGroup,
-        kept_terms: Vec<(LogIndex, Term)>,
-        log: Logger,
-    ) -> Result<Replica<S>, ReplicaError> {
-        Replica::with_machine(options, recovered, None, kept_terms, log)
-    }
-
-    /// The same with the `loaded` state of the base, if the base does not contain it.
-    pub(super) fn with_machine(
-        options: ReplicaOptions,
-        recovered: RecoveredGroup,
-        loaded: Option<S>,
-        kept_terms: Vec<(LogIndex, Term)>,
-        log: Logger,
-    ) -> Result<Replica<S>, ReplicaError> {
-        let RecoveredGroup { base, mut hard_state, entries, .. } = recovered;
-        check_level::<S>(&base.state, options.level)?;
-        let machine = loaded.map_or_else(|| S::restore(&base.state), Ok);
-        let machine = machine.map_err(|reason| ReplicaError::State { index: base.index, reason })?;
-        let terms =
-            TermRuns::from_runs(&kept_terms, base.index).ok_or(ReplicaError::Unusable("terms of kept entries"))?;
-        if terms.term_of(base.index) != Some(base.term) || base.index == LogIndex::ZERO {
-            return Err(ReplicaError::Unusable("base"));
-        }
-        if !membership::is_sound(&base.conf_state) {
-            return Err(ReplicaError::Unusable("configuration"));
-        }
-        let last = check_entries(&base, &entries)?;
-        // A base moves without the hard state: its index was committed, whatever that says.
-        hard_state.commit = hard_state.commit.max(base.index.0);
-        if hard_state.commit > last.0 {
-            return Err(ReplicaError::CommitBeyondLog { commit: LogIndex(hard_state.commit), last });
-        }
-        // A base is journaled together with the hard state of its term, or after it: no sound journal gives this.
-        if hard_state.term < base.term.0 {
-            (hard_state.term, hard_state.vote) = (base.term.0, INVALID_ID); // never voted in the base's term
-        }
-        if entries.last().is_some_and(|entry| entry.term > hard_state.term) {
-            return Err(ReplicaError::Unusable("term: a vote may be lost"));
-        }
-        // What is not applied yet was stamped all the same.
-        let commands = entries.iter().rev().filter(|entry| entry.entry_type() == EntryType::EntryNormal);
-        let stamped = commands.map(|entry| entry::decode(&entry.data)).find_map(|payload| Some(payload?.timestamp));
-        let last = base.timestamp.max(stamped.unwrap_or_default());
-        let term_and_vote = TermAndVote { term: hard_state.term, vote: hard_state.vote, unsynced: None };
-        let view = LogView::new(hard_state, base.conf_state.clone(), terms, entries, options.log_cache_bytes_max);
-        let raw_node = RawNode::new(&options.raft_config(base.index), view, &raft_log(&log))
-            .map_err(|error| ReplicaError::Raft(error.to_string()))?;
-        let slack_ms = options.election_ticks as u64 * options.tick_ms;
-        let mut elections = Elections::new(options.seed, options.election_ticks);
-        if base.conf_state.voters == [options.id.0] && base.conf_state.voters_outgoing.is_empty() {
-            elections.hurry(0, raw_node.raft.term); // there is nobody to wait for
-        }
-        let mut replica = Replica {
-            reads: Reads::new(options.id, options.boot),
-            time: LogTime::new(options.tick_ms, slack_ms, last),
-            elections,
-            options,
-            raw_node,
-            machine,
-            applied: Base { state: Bytes::new(), ..base },
-            milestone: None,
-            proposals: Proposals::default(),
-            full: None,
-            ticks: 0,
-            slowdown: 1,
-            writing_since: 0,
-            quiescence: Quiescence::default(),
-            term_and_vote,
-            unsynced_log: None,
-            incoming: None,
-            restored: None,
-            installing: None,
-            persisted: 0,
-            answers: Vec::new(),
-            view_changed: true,
-            left: false,
-            left_told: false,
-            last_change: base.index,
-            commits_written: VecDeque::new(),
-            durable_commit: hard_state.commit,
-            told_commit: hard_state.commit,
-            contacts: Contacts::default(),
-            health: None,
-            may_lead: true,
-            never_leads: false,
-            step_down_at: None,
-            deferred_transfer: None,
-            led: None,
-            upgrade_term: None,
-            leader: INVALID_ID,
-            log,
-        };
-        replica.meet_members();
-        Ok(replica)
-    }
-
     /// A tick has passed. `now` is the wall clock, used for stamping alone, and only if it can be trusted.
     pub fn tick(&mut self, now: TimestampMs, trust: ClockTrust) {
         self.time.tick(1, now, trust);
@@ -404,14 +293,6 @@ impl<S: StateMachine> Replica<S> {
     /// A newer snapshot file replaces the one that followers were offered.
     pub(super) fn forget_snapshot(&mut self) {
         self.raw_node.mut_store().forget_base();
-    }
-
-    /// The base that a snapshot message offers, unless Raft would reject or ignore it.
-    pub(super) fn offered_base(&self, message: &Message) -> Option<Base> {
-        let raft = &self.raw_node.raft;
-        inbound::check(raft, message).ok()?;
-        let base = decode_snapshot(message.get_snapshot(), self.options.id).ok()?;
-        (message.term >= raft.term && base.index.0 > raft.raft_log.committed).then_some(base)
     }
 
     /// Messages to replica `to` could not be sent.
@@ -601,47 +482,6 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// A snapshot: decoded and restored before Raft takes it, since it can't be refused afterwards.
-    fn step_snapshot(&mut self, mut message: Message) -> Result<(), StepRejection> {
-        let raft = &self.raw_node.raft;
-        let snapshot = message.get_snapshot();
-        let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
-        let refuse = |reason: &str| StepRejection::Snapshot { index, reason: reason.to_owned() };
-        if message.term < raft.term || index <= raft.raft_log.committed {
-            // Late: Raft answers it without looking inside, unless it contradicts what is committed.
-            if index > 0 && index == raft.raft_log.committed && !raft.raft_log.match_term(index, term) {
-                return Err(refuse("it conflicts with committed entries"));
-            }
-            return self.step_raft(message);
-        }
-        let base = decode_snapshot(snapshot, self.options.id).map_err(refuse)?;
-        if term > message.term {
-            return Err(refuse("its term is higher than its sender's"));
-        }
-        check_level::<S>(&base.state, self.options.level).map_err(|newer| refuse(&newer.to_string()))?;
-        let restored = self.restored.take().filter(|(restored, _)| *restored == index);
-        let machine = match restored.and_then(|(_, machine)| machine) {
-            Some(machine) => machine,
-            None => S::restore(&base.state).map_err(|reason| StepRejection::Snapshot { index, reason })?,
-        };
-        message.mut_snapshot().mut_metadata().set_conf_state(base.conf_state.clone());
-        self.step_raft(message)?;
-        let taken = self.raw_node.snap().map(|snapshot| (snapshot.get_metadata().index, snapshot.get_metadata().term));
-        if taken == Some((index, term)) {
-            self.incoming = Some(Box::new(Incoming { base, machine }));
-        }
-        Ok(())
-    }
-
-    /// Holds the state machine of a snapshot that is stepped next, or lets go of one that was not taken.
-    pub(super) fn hold_restored(&mut self, restored: Option<(&Message, Option<S>)>) {
-        self.restored = restored.map(|(message, machine)| (message.get_snapshot().get_metadata().index, machine));
-    }
-
-    pub(super) fn has_restored(&self, message: &Message) -> bool {
-        self.restored.as_ref().is_some_and(|(index, _)| *index == message.get_snapshot().get_metadata().index)
-    }
-
     fn tick_waiting(&mut self) {
         let (election_ticks, timeout) = (self.options.election_ticks as u64, 2 * self.slow_election_ticks());
         let leader = self.leader_id();
@@ -661,39 +501,4 @@ fn check_level<S: StateMachine>(snapshot: &Bytes, known: Level) -> Result<(), Re
         level if level > known => Err(ReplicaError::Newer { level, known }),
         _ => Ok(()),
     }
-}
-
-/// Entries must follow the base and each other; returns the last index.
-fn check_entries(base: &Base, entries: &[Entry]) -> Result<LogIndex, ReplicaError> {
-    let mut last = (base.index, base.term.0);
-    for entry in entries {
-        if entry.index != last.0 .0 + 1 {
-            return Err(ReplicaError::Gap { after: last.0, found: LogIndex(entry.index) });
-        }
-        if entry.term < last.1 {
-            return Err(ReplicaError::Unusable("terms of entries"));
-        }
-        last = (LogIndex(entry.index), entry.term);
-    }
-    Ok(last.0)
-}
-
-/// The base inside a snapshot, as replica `me` takes it up.
-///
-/// A snapshot is the log's oldest base, which may be older than the entry that made `me` a member; Raft ignores a
-/// snapshot whose configuration lacks its receiver. So `me` takes itself for a learner meanwhile: it neither votes by
-/// its own will nor counts, and the entry that really adds it follows.
-fn decode_snapshot(snapshot: &Snapshot, me: ReplicaId) -> Result<Base, &'static str> {
-    let mut base = Base::decode(snapshot.data.clone()).ok_or("it cannot be decoded")?;
-    let metadata = snapshot.get_metadata();
-    if base.index.0 != metadata.index || base.term.0 != metadata.term || base.term == Term::ZERO {
-        return Err("its contents do not match its metadata");
-    }
-    if base.conf_state != *metadata.get_conf_state() || !membership::is_sound(&base.conf_state) {
-        return Err("configuration");
-    }
-    if !membership::is_member(&base.conf_state, me) {
-        base.conf_state.learners.push(me.0);
-    }
-    Ok(base)
 }
