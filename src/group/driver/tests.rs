@@ -12,9 +12,11 @@ pub(super) mod records;
 mod ticks;
 mod turns;
 
+use super::startup::remove_leftovers;
 use super::*;
 use balsa_common::telemetry::silent_logger;
 use balsa_storage::disk::sim::SimDisk;
+use std::path::Path;
 
 #[tokio::test]
 async fn a_start_removes_the_other_directories_of_groups_that_it_hosts_and_of_no_others() {

@@ -2,7 +2,8 @@
 
 use super::nodes::{founding_base, Node, Parts, Tune, GROUP};
 use super::records::Records;
-use crate::driver::{build_loops, loop_of, Driver, DriverHandle, DriverRequest, Sources};
+use crate::driver::startup::build_loops;
+use crate::driver::{loop_of, Driver, DriverHandle, DriverRequest, Sources};
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_peers::Peers;
 use balsa_storage::disk::sim::SimDisk;
