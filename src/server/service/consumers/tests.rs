@@ -6,7 +6,7 @@ use crate::stub::serving::{exhaust, used};
 use crate::stub::{at_once, registration, replica, settle, StubNode, ME};
 use balsa_common::access::{AccessChange, Names, Permission, Right, Subject, ROOT};
 use balsa_common::clock::Clock;
-use balsa_common::ids::{Term, TopicId};
+use balsa_common::ids::{Offset, Term, TopicId};
 use balsa_common::level::Level;
 use balsa_common::limits::OFFSET_METADATA_CHARS_MAX;
 use balsa_common::tls::TlsMode;
