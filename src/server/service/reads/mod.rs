@@ -2,6 +2,7 @@
 //!
 //! - `read`: one partition, as a stream or once; `bookmarks` checks its history, and `unpacking` decompresses.
 //! - `consume`: Kafka-style fetches of many partitions; `followers` routes them by zone.
+//! - `offsets`: where a log starts and ends, and the offset for an append time.
 //! - `epochs` and `timestamps`: offsets by leader epoch and by time.
 //!
 //! [`Reads`] owns no state, and proposes nothing. It calls these capabilities: `access`, `memory`, `nodes`, `quotas`,
@@ -12,6 +13,7 @@ mod bookmarks;
 mod consume;
 mod epochs;
 mod followers;
+mod offsets;
 mod read;
 mod timestamps;
 mod unpacking;
