@@ -19,7 +19,7 @@ use std::sync::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::Stream;
-use tonic::{Request, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 /// What goes wrong with an append, instead of its answer.
 #[derive(Clone, Debug)]

@@ -1,9 +1,9 @@
 //! What the tries of one operation amount to, and how long it goes on by default.
 
+use crate::calls::Tries;
 use crate::Outcome::{DidNotHappen, MayHaveHappened};
 use crate::{
     ClientError, ClientOptions, LockOptions, ProducerOptions, ReadFrom, Reason, SessionChoice, SubscriptionOptions,
-    Tries,
 };
 use std::time::Duration;
 
