@@ -2,13 +2,17 @@
 
 use super::served::{until, Served, DEADLINE};
 use super::*;
+use crate::bootstrap::introduction;
+use crate::joining::{join, JoinOptions};
 use balsa_peers::{introduce, Introduction};
 use balsa_server::stub::{registration, replica, ME};
 use balsa_state::catalog::{CatalogCommand, NodeRegistration};
 use balsa_storage::disk::replace_file;
 use futures::FutureExt;
 use identity::Joined;
-use tokio::time::timeout;
+use std::collections::BTreeMap;
+use tokio::sync::Mutex;
+use tokio::time::{timeout, Instant};
 
 const OLD: Incarnation = Incarnation([2; 16]);
 const NEXT: Incarnation = Incarnation([8; 16]);

@@ -3,24 +3,30 @@
 
 use super::served::{until, Served, DEADLINE};
 use super::*;
+use crate::joining::{join, JoinOptions};
+use crate::startup::{host_catalog, open_tls};
 use balsa_client::{Client, ClientOptions};
 use balsa_common::access::AccessChange;
 use balsa_common::dial;
+use balsa_common::ids::ReplicaId;
 use balsa_common::telemetry::silent_logger;
-use balsa_group::driver::DriverRequest;
+use balsa_group::driver::{DriverRequest, Leadership};
 use balsa_group::effects::ProposeError;
 use balsa_group::host::CommandError;
 use balsa_group::membership::MemberChange;
-use balsa_server::router::RouteError;
+use balsa_peers::{PeerIdentity, PeersOptions};
+use balsa_server::router::{RouteError, Router};
 use balsa_server::stub::serving::ServingNode;
 use balsa_server::stub::{at_once, settle, StubNode, ME};
 use balsa_server::tls::stub::{CertificateFile, LASTING};
+use balsa_server::tls::TlsMode;
 use balsa_state::catalog::CatalogCommand;
 use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, Survival};
 use futures::FutureExt;
 use std::future::{pending, ready};
 use std::pin::pin;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{mpsc, Mutex};
 
 /// Nobody is asked there.
 const NOWHERE: &str = "127.0.0.1:0";
