@@ -13,12 +13,14 @@
 //!     ├─ scenario    instead of clients and mischief: a user's script
 //!     ├─ operator    replaces, adds and moves replicas, as the catalog would
 //!     ├─ mischief    random and triggered faults, which `shrinking` replays
+//!     ├─ damage      corrupts files, within a budget
 //!     └─ watch, ending    liveness, and the checks after all faults end
 //! ```
 
 mod bounds;
 mod chance;
 mod clients;
+mod damage;
 mod disk;
 mod ending;
 pub mod guests;
