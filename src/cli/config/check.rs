@@ -231,6 +231,49 @@ mod tests {
     }
 
     #[test]
+    fn a_pem_file_that_only_earlier_releases_load_is_an_error_that_names_the_repair() {
+        let dir = TempDir::new("config-check-pem");
+        let certificates = Folder::new(&dir.0);
+        certificates.make_authority(None).unwrap();
+        certificates.make_node(&["a".into()]).unwrap();
+        fs::copy(dir.0.join("ca.pem"), dir.0.join("clients.pem")).unwrap();
+        let text = "node_id = 1\ndata_dir = 'data'\ntls = 'only'\ntls_certificate = 'a.pem'\ntls_key = 'a.key'\n\
+                    tls_ca = 'ca.pem'\ntls_clients_ca = 'clients.pem'\n\
+                    listen = {client = '127.0.0.1:7001', peer = '127.0.0.1:7002'}\n\
+                    nodes = [{id = 1, client = 'a:1', peer = 'a:2'}]\n";
+        let file = dir.0.join("node.toml");
+        let config = NodeConfig::from_toml(text, &file).unwrap();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let disk = crate::disk().unwrap();
+        let errors = || runtime.block_on(examine(&disk, &file, &config)).errors.join("\n");
+
+        let other = balsa_common::tls::written("DH PARAMETERS", &[1]);
+        for (name, blamed) in [
+            ("a.pem", "the certificate file"),
+            ("a.key", "the key file"),
+            ("ca.pem", "tls_ca"),
+            ("clients.pem", "tls_clients_ca"),
+        ] {
+            let path = dir.0.join(name);
+            let clean = fs::read_to_string(&path).unwrap();
+            let utf_16 = Vec::from_iter(format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes));
+            for (contents, repair) in [
+                (utf_16, "iconv -f UTF-16"),
+                (format!("  {}", clean.replace('\n', "\n  ")).into_bytes(), "remove spaces"),
+                (format!("{other}\u{feff}{clean}").into_bytes(), "byte-order marks"),
+                (format!("{}{clean}", other.trim_end()).into_bytes(), "line break between blocks"),
+                (clean.replacen('\n', "\n\u{a0}", 1).into_bytes(), "non-breaking spaces"),
+            ] {
+                fs::write(&path, contents).unwrap();
+                let found = errors();
+                assert!(found.contains(blamed) && found.contains(repair), "{name}, {repair}: {found}");
+            }
+            fs::write(&path, format!("\u{feff}{}", clean.replace('\n', "\r\n"))).unwrap();
+            assert_eq!(errors(), "", "{name} with a byte-order mark and CRLF");
+        }
+    }
+
+    #[test]
     fn the_first_class_that_a_user_is_in_decides_whether_it_may_read() {
         let dir = TempDir::new("config-modes");
         fs::create_dir(&dir.0).unwrap();

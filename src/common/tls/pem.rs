@@ -1,28 +1,38 @@
-//! A lenient PEM parser for certificates and keys. It accepts several blocks per file, surrounding text, Windows line
-//! endings, a byte order mark, and indentation left over from YAML.
+//! Reads and writes certificates and keys as PEM.
+//!
+//! `rustls-pki-types` parses the files, but silently skips a block that it does not recognise. A CA must not be lost that
+//! way, so such a file is refused, with the way to repair it. No message quotes a file, which may contain a key.
 
 use super::Unfit;
-use base64::alphabet::STANDARD;
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use base64::Engine;
+use base64::prelude::{Engine, BASE64_STANDARD};
+use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-const BASE64: GeneralPurpose = GeneralPurpose::new(
-    &STANDARD,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
+const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
 
-/// One part of a file, from its `BEGIN` to its `END`.
-struct Section {
-    /// As in `CERTIFICATE`.
-    kind: String,
-    der: Vec<u8>,
-}
+/// Other blocks that contain certificates, and the commands that convert them.
+const OTHER_CERTIFICATES: [(&str, &str); 4] = [
+    ("TRUSTED CERTIFICATE", "openssl x509 -in FILE"),
+    ("X509 CERTIFICATE", "sed 's/X509 CERTIFICATE/CERTIFICATE/' FILE > NEW"),
+    ("PKCS7", "openssl pkcs7 -print_certs -in FILE"),
+    ("CMS", "openssl pkcs7 -print_certs -in FILE"),
+];
 
-/// A section, as it stands in a file.
+const NOT_TEXT: &str = "contains zero bytes, so it is not PEM text; convert UTF-16 with \
+    `iconv -f UTF-16 -t UTF-8 FILE > NEW`, DER with `openssl x509 -inform der -in FILE -out NEW`, \
+    and a .p12 or .pfx with `openssl pkcs12 -nodes -in FILE -out NEW`";
+const BAD_BOUNDARY: &str = "has a BEGIN or END line that is missing, or not alone on its line; unless the file is \
+    truncated, remove spaces and byte-order marks around those lines, and put a line break between blocks";
+const BAD_BASE64: &str = "has a block that is not valid Base64; remove stray characters, such as non-breaking \
+    spaces, or copy the file again";
+const HAS_PASSWORD: &str =
+    "contains a password-protected key; remove the password with: openssl pkey -in FILE -out NEW";
+
+/// One block, from its `BEGIN` line to its `END` line.
 #[must_use]
 pub fn written(kind: &str, der: &[u8]) -> String {
-    let body = BASE64.encode(der);
+    let body = BASE64_STANDARD.encode(der);
     let lines = body.as_bytes().chunks(64).map(|line| String::from_utf8_lossy(line) + "\n");
     format!("-----BEGIN {kind}-----\n{}-----END {kind}-----\n", lines.collect::<String>())
 }
@@ -32,21 +42,15 @@ pub fn written(kind: &str, der: &[u8]) -> String {
 /// # Errors
 /// If there are none, or one can't be read.
 pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, Unfit> {
-    let sections = sections(file)?;
-    for section in &sections {
-        let way_out = match section.kind.as_str() {
-            "TRUSTED CERTIFICATE" => "openssl x509 -in FILE",
-            "PKCS7" | "CMS" => "openssl pkcs7 -print_certs -in FILE",
-            _ => continue,
-        };
-        return Err(Unfit(format!("contains a {} block; convert it to plain certificates: {way_out}", section.kind)));
+    let begun = labels(file, BEGIN);
+    if let Some((label, command)) = OTHER_CERTIFICATES.iter().find(|(label, _)| begun.iter().any(|it| it == label)) {
+        return Err(Unfit(format!("contains a {label} block; convert it to plain certificates: {command}")));
     }
-    let is_certificate = |section: &Section| ["CERTIFICATE", "X509 CERTIFICATE"].contains(&section.kind.as_str());
-    let found: Vec<_> = sections.iter().filter(|section| is_certificate(section)).collect();
+    let found = parse(file, &["CERTIFICATE"])?;
     if found.is_empty() {
-        return Err(Unfit(format!("contains no certificate, only {}", named(&sections))));
+        return Err(lacks("certificate", &begun));
     }
-    Ok(found.into_iter().map(|section| CertificateDer::from(section.der.clone())).collect())
+    Ok(found)
 }
 
 /// The private key in a file: PKCS#8, PKCS#1 or SEC1.
@@ -54,88 +58,58 @@ pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, Unfit> 
 /// # Errors
 /// If there is none, or several, or it has a password.
 pub fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, Unfit> {
-    let sections = sections(file)?;
-    let mut keys = sections.iter().filter_map(|section| match section.kind.as_str() {
-        "PRIVATE KEY" => Some(PrivateKeyDer::Pkcs8(section.der.clone().into())),
-        "RSA PRIVATE KEY" => Some(PrivateKeyDer::Pkcs1(section.der.clone().into())),
-        "EC PRIVATE KEY" => Some(PrivateKeyDer::Sec1(section.der.clone().into())),
-        _ => None,
-    });
-    match (keys.next(), keys.next()) {
-        (Some(key), None) => Ok(key),
-        (Some(_), Some(_)) => {
+    let begun = labels(file, BEGIN);
+    let mut keys = parse(file, &["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"])?;
+    match keys.pop() {
+        Some(key) if keys.is_empty() => Ok(key),
+        Some(_) => {
             Err(Unfit("contains several private keys: keep only the one that matches the certificate".to_owned()))
         }
-        (None, _) if sections.iter().any(|section| section.kind == "ENCRYPTED PRIVATE KEY") => Err(has_password()),
-        (None, _) => Err(Unfit(format!("contains no private key, only {}", named(&sections)))),
+        None if begun.iter().any(|label| label == "ENCRYPTED PRIVATE KEY") => Err(Unfit(HAS_PASSWORD.to_owned())),
+        None => Err(lacks("private key", &begun)),
     }
 }
 
-fn has_password() -> Unfit {
-    Unfit("contains a password-protected key; remove the password with: openssl pkey -in FILE -out NEW".to_owned())
-}
-
-fn named(sections: &[Section]) -> String {
-    let kinds: Vec<String> = sections.iter().map(|section| section.kind.to_lowercase()).collect();
-    kinds.join(", ")
-}
-
-fn sections(file: &[u8]) -> Result<Vec<Section>, Unfit> {
-    let text = text_of(file)?.replace("\r\n", "\n").replace('\r', "\n");
-    let (mut sections, mut open) = (Vec::new(), None::<(usize, String, String)>);
-    // `cat` puts two marks into one line if the first file lacks its last line feed.
-    let parted = text.lines().map(|line| line.replace("----------BEGIN ", "-----\n-----BEGIN ")).collect::<Vec<_>>();
-    let lines =
-        parted.iter().enumerate().flat_map(|(number, line)| line.lines().map(move |part| (number, part.trim())));
-    for (number, line) in lines {
-        let mark = |word| line.strip_prefix("-----")?.strip_prefix(word)?.strip_suffix("-----").map(str::trim);
-        match (&mut open, mark("BEGIN "), mark("END ")) {
-            (Some((begun, kind, _)), Some(_), _) => return Err(broken(*begun, kind, "has no END line")),
-            (None, _, Some(kind)) => {
-                return Err(Unfit(format!(
-                    "the {} that ends in line {} has no BEGIN line",
-                    kind.to_lowercase(),
-                    number + 1
-                )));
-            }
-            (None, Some(kind), _) => open = Some((number + 1, kind.to_owned(), String::new())),
-            (Some(_), _, Some(_)) => {
-                let (begun, kind, body) = open.take().expect("it is open");
-                let der = BASE64.decode(body).map_err(|_| broken(begun, &kind, "cannot be decoded"))?;
-                sections.push(Section { kind, der });
-            }
-            // What openssl wrote before keys had a form for it.
-            (Some(_), ..) if line.starts_with("Proc-Type:") && line.contains("ENCRYPTED") => return Err(has_password()),
-            (Some((_, _, body)), ..) => body.extend(line.split_whitespace()),
-            (None, ..) => {}
-        }
+/// All blocks that have one of the `wanted` labels, which are those of a `T`.
+fn parse<T: PemObject>(file: &[u8], wanted: &[&str]) -> Result<Vec<T>, Unfit> {
+    let refuse = |why: &str| Err(Unfit(why.to_owned()));
+    if file.is_empty() {
+        return refuse("is empty");
     }
-    match open {
-        Some((begun, kind, _)) => Err(broken(begun, &kind, "has no END line: the file is truncated")),
-        None if sections.is_empty() => {
-            Err(Unfit("contains no PEM data: found no line such as -----BEGIN CERTIFICATE-----".to_owned()))
-        }
-        None => Ok(sections),
+    if file.contains(&0) {
+        return refuse(NOT_TEXT);
+    }
+    // OpenSSL's traditional format marks an encrypted key with this header.
+    if String::from_utf8_lossy(file).contains("Proc-Type: 4,ENCRYPTED") {
+        return refuse(HAS_PASSWORD);
+    }
+    let begun = labels(file, BEGIN);
+    let expected = begun.iter().filter(|label| wanted.contains(&label.as_str())).count();
+    let text = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
+    match T::pem_slice_iter(text).collect::<Result<Vec<T>, Error>>() {
+        _ if begun != labels(file, END) => refuse(BAD_BOUNDARY),
+        Ok(found) if found.len() == expected => Ok(found),
+        Err(Error::Base64Decode(_)) => refuse(BAD_BASE64),
+        _ => refuse(BAD_BOUNDARY),
     }
 }
 
-fn broken(line: usize, kind: &str, how: &str) -> Unfit {
-    Unfit(format!("the {} that begins in line {line} {how}", kind.to_lowercase()))
+/// The label after each `boundary`, wherever it is in its line, unless the line is commented out.
+fn labels(file: &[u8], boundary: &str) -> Vec<String> {
+    let text = String::from_utf8_lossy(file);
+    let lines = text.split(['\n', '\r']).filter(|line| !line.trim_start().starts_with('#'));
+    let label = |rest: &str| {
+        let end = rest.find(|it: char| !matches!(it, 'A'..='Z' | '0'..='9' | ' ')).unwrap_or(rest.len());
+        rest[..end].trim().to_owned()
+    };
+    lines.flat_map(|line| line.split(boundary).skip(1)).map(label).collect()
 }
 
-/// Editors and shells of Windows write UTF-16, or UTF-8 after a byte order mark, and files of both kinds get concatenated.
-/// PEM itself is ASCII, so all other bytes are dropped.
-fn text_of(file: &[u8]) -> Result<String, Unfit> {
-    let is_der = |rest: &[u8]| matches!(rest, [0x30, 0x80..=0x84, ..]);
-    let has_der_appended = file.windows(4).any(|four| four.strip_prefix(b"-\n").is_some_and(is_der));
-    match file {
-        [] => Err(Unfit("is empty".to_owned())),
-        _ if is_der(file) || has_der_appended => {
-            let way_out = "openssl x509 -inform der -in FILE -out NEW, or openssl pkcs12 -nodes for a .p12 or .pfx";
-            Err(Unfit(format!("is in binary form; convert it to PEM: {way_out}")))
-        }
-        _ => Ok(file.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect()),
-    }
+fn lacks(what: &str, labels: &[String]) -> Unfit {
+    Unfit(match labels {
+        [] => "contains no PEM data: found no line such as -----BEGIN CERTIFICATE-----".to_owned(),
+        _ => format!("contains no {what}, only {}", labels.join(", ").to_lowercase()),
+    })
 }
 
 #[cfg(test)]
@@ -149,101 +123,106 @@ mod tests {
         certificates(file).unwrap().iter().map(|certificate| certificate.to_vec()).collect()
     }
 
+    fn utf_16(text: &str) -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
+    fn prefixed(prefix: &str, text: &str) -> String {
+        text.lines().map(|line| format!("{prefix}{line}\n")).collect::<Vec<_>>().concat()
+    }
+
     #[test]
-    fn certificates_are_found_however_they_were_saved() {
-        let wide = |text: &str, unit: fn(u16) -> [u8; 2]| {
-            [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(unit).collect::<Vec<u8>>()
-        };
+    fn line_endings_a_byte_order_mark_and_other_contents_make_no_difference() {
         for (how, file) in [
-            ("plain", CERTIFICATE.into()),
-            ("lines of Windows", CERTIFICATE.replace('\n', "\r\n").into_bytes()),
-            ("lines of old Macs", CERTIFICATE.replace('\n', "\r").into_bytes()),
-            ("a mark in front", format!("\u{feff}{CERTIFICATE}").into_bytes()),
-            ("UTF-16", wide(CERTIFICATE, u16::to_le_bytes)),
-            ("UTF-16, the other way round", wide(CERTIFICATE, u16::to_be_bytes)),
-            ("text around it", format!("subject=CN = caf\u{e9}\n\n{CERTIFICATE}\nthe end").into_bytes()),
-            ("text in Latin-1", [b"caf\xe9\n", CERTIFICATE.as_bytes()].concat()),
-            ("out of YAML", CERTIFICATE.lines().map(|line| format!("    {line}  \n")).collect::<String>().into()),
-            ("no last line feed", CERTIFICATE.trim_end().into()),
-            ("on one line, unpadded", CERTIFICATE.replace("\nBA==", "BA").into_bytes()),
-            ("beside its key", format!("{KEY}{CERTIFICATE}").into_bytes()),
+            ("plain", CERTIFICATE.to_owned()),
+            ("CRLF", CERTIFICATE.replace('\n', "\r\n")),
+            ("CR", CERTIFICATE.replace('\n', "\r")),
+            ("blank lines", CERTIFICATE.replace('\n', "\n\n")),
+            ("trailing spaces", CERTIFICATE.replace('\n', "  \n")),
+            ("a byte-order mark", format!("\u{feff}{CERTIFICATE}")),
+            ("text around it", format!("subject=CN = caf\u{e9}\n\n{CERTIFICATE}\nthe end")),
+            ("no last line feed", CERTIFICATE.trim_end().to_owned()),
+            ("on one line, unpadded", CERTIFICATE.replace("\nBA==", "BA")),
+            ("beside its key", format!("{KEY}{CERTIFICATE}")),
+            ("beside its request", written("CERTIFICATE REQUEST", &[8]) + CERTIFICATE),
+            ("beside one that is commented out", prefixed("# ", CERTIFICATE) + CERTIFICATE),
         ] {
-            assert_eq!(ders(&file), [[1, 2, 3, 4]], "{how}");
+            assert_eq!(ders(file.as_bytes()), [[1, 2, 3, 4]], "{how}");
         }
-        let forms = [
+        assert_eq!(ders(&[b"caf\xe9\n", CERTIFICATE.as_bytes()].concat()), [[1, 2, 3, 4]], "text in Latin-1");
+    }
+
+    #[test]
+    fn no_certificate_of_a_concatenated_file_is_skipped() {
+        let forms: [Vec<u8>; 7] = [
             CERTIFICATE.into(),
             CERTIFICATE.trim_end().into(),
             format!("\u{feff}{CERTIFICATE}").into(),
-            wide(CERTIFICATE, u16::to_le_bytes),
+            prefixed("  ", CERTIFICATE).into(),
+            CERTIFICATE.replace("CERTIFICATE", "CERTIFICATE ").into(),
+            CERTIFICATE.replace("CERTIFICATE", "X509 CERTIFICATE").into(),
+            utf_16(CERTIFICATE),
         ];
-        for (first, second) in forms.iter().flat_map(|first| forms.iter().map(move |second| (first, second))) {
-            assert_eq!(ders(&[&first[..], second].concat()).len(), 2, "no CA is dropped: {first:?}, {second:?}");
+        for first in &forms {
+            for second in &forms {
+                let found = certificates(&[first.as_slice(), second.as_slice()].concat());
+                assert!(!found.is_ok_and(|found| found.len() != 2), "{first:?}, {second:?}");
+            }
         }
     }
 
     #[test]
-    fn keys_are_found_in_all_three_forms() {
-        for kind in ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"] {
-            let parameters = "-----BEGIN EC PARAMETERS-----\nBQY=\n-----END EC PARAMETERS-----\n";
-            let file = format!("{parameters}{}", KEY.replace("PRIVATE KEY", kind));
-            assert_eq!(private_key(file.as_bytes()).unwrap().secret_der(), [5, 6], "{kind}");
-        }
+    fn each_form_of_a_key_is_read_as_that_form() {
+        let parameters = written("EC PARAMETERS", &[7]);
+        let key = |label| private_key(format!("{parameters}{}", written(label, &[5, 6])).as_bytes()).unwrap();
+        let keys = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"].map(key);
+        assert!(matches!(keys, [PrivateKeyDer::Pkcs8(_), PrivateKeyDer::Pkcs1(_), PrivateKeyDer::Sec1(_)]));
+        assert!(keys.iter().all(|key| key.secret_der() == [5, 6]));
     }
 
     #[test]
-    fn what_is_no_use_is_refused_in_words() {
-        let encrypted = KEY.replace("PRIVATE", "ENCRYPTED PRIVATE");
-        let old = KEY.replace("BQY=", "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nBQY=");
-        for (file, told) in [
-            ("", "is empty"),
-            ("hello", "contains no PEM"),
-            (KEY, "contains no certificate, only private key"),
-            (&CERTIFICATE[..40], "begins in line 1 has no END line"),
-            (&format!("{}\n{CERTIFICATE}", &CERTIFICATE[..32]), "begins in line 1 has no END line"),
-            (&format!("{CERTIFICATE}x{CERTIFICATE}"), "ends in line 8 has no BEGIN line"),
-            (&(written("TRUSTED CERTIFICATE", &[1]) + CERTIFICATE), "openssl x509"),
-            (&(written("PKCS7", &[1]) + CERTIFICATE), "openssl pkcs7"),
-            (&CERTIFICATE.replace("AQID", "AQ*D"), "begins in line 1 cannot be decoded"),
+    fn an_unusable_certificate_file_is_refused_with_the_cause() {
+        for (file, cause) in [
+            (String::new(), "is empty"),
+            ("hello".to_owned(), "contains no PEM"),
+            (KEY.to_owned(), "contains no certificate, only private key"),
+            (CERTIFICATE[..40].to_owned(), BAD_BOUNDARY),
+            (format!("{}\n{CERTIFICATE}", &KEY[..31]), BAD_BOUNDARY),
+            (format!("{CERTIFICATE}x{CERTIFICATE}"), BAD_BOUNDARY),
+            (prefixed("    ", CERTIFICATE), BAD_BOUNDARY),
+            (written("TRUSTED CERTIFICATE", &[1]) + CERTIFICATE, "openssl x509"),
+            (written("X509 CERTIFICATE", &[1]) + CERTIFICATE, "sed "),
+            (written("PKCS7", &[1]) + CERTIFICATE, "openssl pkcs7"),
+            (CERTIFICATE.replace("AQID", "AQ\u{a0}ID"), BAD_BASE64),
         ] {
-            let refused = certificates(file.as_bytes()).unwrap_err().to_string();
-            assert!(refused.contains(told), "{file:?}: {refused}");
+            let Unfit(refusal) = certificates(file.as_bytes()).unwrap_err();
+            assert!(refusal.contains(cause), "{file:?}: {refusal}");
         }
-        for before in ["", CERTIFICATE] {
-            let file = [before.as_bytes(), b"\x30\x82\x03\x03"].concat();
-            assert!(certificates(&file).unwrap_err().0.contains("binary form"));
-        }
-        for (file, told) in [
-            (&*encrypted, "password-protected"),
-            (&old, "password-protected"),
-            (CERTIFICATE, "no private key, only certificate"),
-            (&format!("{KEY}{KEY}"), "several private keys"),
-        ] {
-            let refused = private_key(file.as_bytes()).unwrap_err().to_string();
-            assert!(refused.contains(told), "{file:?}: {refused}");
+        let der = b"\x30\x82\x03\x03\x03\x42\x00";
+        for file in [utf_16(CERTIFICATE), der.to_vec(), [CERTIFICATE.as_bytes(), der].concat()] {
+            assert_eq!(certificates(&file).unwrap_err().0, NOT_TEXT, "{file:?}");
         }
     }
 
     #[test]
-    fn each_form_of_a_key_is_read_as_that_form_and_an_old_name_of_certificates_counts() {
-        let key = |kind| private_key(KEY.replace("PRIVATE KEY", kind).as_bytes()).unwrap();
-        assert!(matches!(
-            ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"].map(key),
-            [PrivateKeyDer::Pkcs8(_), PrivateKeyDer::Pkcs1(_), PrivateKeyDer::Sec1(_)]
-        ));
-        let file = written("X509 CERTIFICATE", &[9; 49]) + &written("CERTIFICATE REQUEST", &[8]) + CERTIFICATE;
-        assert_eq!(ders(file.as_bytes()), [&[9; 49][..], &[1, 2, 3, 4]]);
+    fn an_unusable_key_file_is_refused_with_the_cause() {
+        for (file, cause) in [
+            (KEY.replace("PRIVATE", "ENCRYPTED PRIVATE"), HAS_PASSWORD),
+            (KEY.replace("BQY=", "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nBQY="), HAS_PASSWORD),
+            (CERTIFICATE.to_owned(), "no private key, only certificate"),
+            (KEY.repeat(2), "several private keys"),
+            (KEY.replace('\n', " "), BAD_BOUNDARY),
+            (format!("{}{KEY}", CERTIFICATE.trim_end()), BAD_BOUNDARY),
+        ] {
+            let Unfit(refusal) = private_key(file.as_bytes()).unwrap_err();
+            assert!(refusal.contains(cause), "{file:?}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn a_block_is_written_in_lines_of_64_characters() {
+        let file = written("CERTIFICATE", &[9; 49]);
         assert_eq!(Vec::from_iter(file.lines().skip(1).take(2).map(str::len)), [64, 4]);
-        let refused = certificates(format!("{CERTIFICATE}{}", &CERTIFICATE[..40]).as_bytes()).unwrap_err();
-        assert_eq!(refused.0, "the certificate that begins in line 5 has no END line: the file is truncated");
-    }
-
-    #[test]
-    fn only_the_header_of_encryption_says_that_a_key_has_a_password() {
-        let with = |line: &str| private_key(KEY.replace("BQY=", line).as_bytes()).map(drop).map_err(|unfit| unfit.0);
-        assert_eq!(with("ENCRYPTEDAAA"), Ok(()));
-        assert_eq!(
-            with("Proc-Type: 4,MIC-ONLY"),
-            Err("the private key that begins in line 1 cannot be decoded".into())
-        );
+        assert_eq!(ders(file.as_bytes()), [[9; 49]]);
     }
 }
