@@ -15,9 +15,9 @@ const FORMS: &str =
     "2026-12-21, \"2026-12-21 19:35:43 UTC\", 2026-12-21T19:35:43+01:00, what `date` prints, @1797881743, \
                      10m (ten minutes ago), \"3 hours ago\" or yesterday";
 
-/// Dates and times other than those of ISO 8601, without their zone: what `date` prints in the English locales, RFC
-/// 2822, and the logs of web servers.
-const FORMATS: [&str; 13] = [
+/// The manual's forms other than ISO 8601, without their zone: what `date` prints in the English locales and with `-R`,
+/// and the logs of web servers. jiff's parser for RFC 2822 is not used, because it takes CST for Chicago's everywhere.
+const FORMATS: [&str; 9] = [
     "%a %b %e %H:%M:%S %Y",
     "%a %b %e %I:%M:%S %p %Y",
     "%a %e %b %H:%M:%S %Y",
@@ -25,12 +25,8 @@ const FORMATS: [&str; 13] = [
     "%a %e %b %Y %H:%M:%S",
     "%a %e %b %Y %I:%M:%S %p",
     "%a, %e %b %Y %H:%M:%S",
-    "%e %b %Y %H:%M:%S",
-    "%e %b %Y",
-    "%b %e %Y",
     "%e/%b/%Y:%H:%M:%S",
     "%Y/%m/%d %H:%M:%S",
-    "%Y/%m/%d",
 ];
 
 /// A Unix time above this would be after the year 5000 in seconds, so it is read as milliseconds.
@@ -112,13 +108,14 @@ fn relative(text: &str, now: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
     Some(moment.timestamp())
 }
 
-/// A date, or date and time, with its zone anywhere behind the date.
+/// A date, or date and time, whose zone is the last word or, as `date` prints it, the one before the year.
 fn absolute(text: &str, default_zone: &TimeZone) -> Result<Timestamp, String> {
     if let Ok(moment) = text.parse() {
         return Ok(moment);
     }
     let mut words: Vec<&str> = text.split_whitespace().collect();
-    let zone = words.iter().skip(1).position(|word| is_zone(word)).map(|at| words.remove(at + 1));
+    let zone_at = (1..words.len()).rev().take(2).find(|at| is_zone(words[*at]));
+    let zone = zone_at.map(|at| words.remove(at).to_ascii_uppercase());
     let rest = words.join(" ");
     if year_is_last(&rest) {
         return Err(format!("{text:?} is an ambiguous date: write the year first, as in 2026-04-03"));
@@ -126,17 +123,17 @@ fn absolute(text: &str, default_zone: &TimeZone) -> Result<Timestamp, String> {
     let spelled = || FORMATS.iter().find_map(|format| DateTime::strptime(format, &rest).ok());
     // A year of two digits is a mistake.
     let civil = rest.parse().ok().or_else(spelled).filter(|civil: &DateTime| civil.year() >= 1900);
-    let civil = civil.ok_or_else(|| format!("{text:?} is not a valid time; examples: {FORMS}"))?;
+    let civil = civil.ok_or_else(|| format!("{text:?} is not a valid time in a supported form; examples: {FORMS}"))?;
     match zone {
-        Some(zone) => in_zone(civil, zone),
+        Some(zone) => in_zone(civil, &zone),
         None => default_zone.to_timestamp(civil).map_err(|error| error.to_string()),
     }
 }
 
 /// `+0100`, `UTC`, `CET`.
 fn is_zone(word: &str) -> bool {
-    let name = word.len() <= 5 && word.bytes().all(|byte| byte.is_ascii_uppercase());
-    word.starts_with(['+', '-']) || (name && !["AM", "PM"].contains(&word))
+    let name = word.len() <= 5 && word.bytes().all(|byte| byte.is_ascii_alphabetic());
+    word.starts_with(['+', '-']) || (name && !["AM", "PM"].iter().any(|half| half.eq_ignore_ascii_case(word)))
 }
 
 /// `03/04/2026`, `3.4.26`.
@@ -162,7 +159,8 @@ fn in_zone(civil: DateTime, zone: &str) -> Result<Timestamp, String> {
 fn in_zone_of_this_machine(civil: DateTime, name: &str, here: &TimeZone) -> Result<Timestamp, String> {
     // In the hour that comes twice each year the name tells which of the two it is.
     let twice = [here.to_ambiguous_timestamp(civil).earlier(), here.to_ambiguous_timestamp(civil).later()];
-    let named = twice.into_iter().flatten().find(|moment| here.to_offset_info(*moment).abbreviation() == name);
+    let has_name = |moment: &Timestamp| here.to_offset_info(*moment).abbreviation().eq_ignore_ascii_case(name);
+    let named = twice.into_iter().flatten().find(has_name);
     named.ok_or_else(|| {
         format!("{name} is not this machine's time zone at that time: use a UTC offset instead, like +0100")
     })
@@ -186,7 +184,7 @@ mod tests {
                 951_827_415_250,
                 &["2000-02-29T12:30:15.25Z", "2000-02-29 12:30:15,250", "@951827415.25", "@951827415250"],
             ),
-            (1_797_811_200_000, &["2026-12-21", "2026/12/21", "21 Dec 2026", "Dec 21 2026", "2026-12-21 00:00"]),
+            (1_797_811_200_000, &["2026-12-21", "2026-12-21 UTC", "2026-12-21 00:00"]),
             (
                 1_797_881_743_000,
                 &[
@@ -207,7 +205,9 @@ mod tests {
                     "Mon 21 Dec 2026 07:35:43 PM UTC",
                     "Mon Dec 21 20:35:43 2026 +0100",
                     "Mon, 21 Dec 2026 19:35:43 +0000",
-                    "21 Dec 2026 20:35:43 +0100",
+                    "2026-12-21 19:35:43 utc",
+                    "mon dec 21 07:35:43 pm utc 2026",
+                    "MON DEC 21 19:35:43 UTC 2026",
                     "21/Dec/2026:20:35:43 +0100",
                     "@1797881743",
                     "@1797881743000",
@@ -264,13 +264,16 @@ mod tests {
             ("3.4.2026 10:00", "year first"),
             ("21-12-26", "year first"),
             ("3/4/26", "year first"),
-            ("21 Dec 26", "not a valid time"),
+            ("21/Dec/26:19:35:43", "not a valid time"),
+            ("21 Dec 2026", "supported form; examples: 2026-12-21"),
+            ("Dec 21 2026", "supported form; examples: 2026-12-21"),
+            ("2026/12/21", "supported form; examples: 2026-12-21"),
             ("1899-12-31", "not a valid time"),
             ("a.b.2026", "not a valid time"),
             ("3.x.2026", "not a valid time"),
             ("3.4", "not a valid time"),
             ("2026-12-21 19:35:43 BERLIN", "not a valid time"),
-            ("2026-12-21 19:35:43 cet", "not a valid time"),
+            ("2026-12-21 19:35:43 xyz", "XYZ is not this machine's time zone"),
             ("2026-12-21 19:35:43 ABCDE", "ABCDE is not this machine's time zone"),
             ("2026-12-21 19:35:43 XYZ", "+0100"),
             ("2026-12-21 19:35:43 +1:0:0:0", "+0100"),
