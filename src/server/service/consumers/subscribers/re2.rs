@@ -2,6 +2,9 @@
 //!
 //! The two differ in classes, escapes, flags and braces. The translation is exact for topic names, which have only ASCII
 //! letters, digits, `.`, `_` and `-`. Each class therefore becomes a list of those, and only the flag `i` has an effect.
+//!
+//! The `regex` crate would need a translation too, for the patterns that groups have stored: it refuses `\Qa.b\E` and
+//! `[\w-.]`, and reads `[a&&b]` as an intersection.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
