@@ -59,7 +59,7 @@ enum Run {
     FourLoops,
     /// The program in `tests/degraded/soak`.
     Soak,
-    /// The crate in `campaign/mutants`.
+    /// The crate in `tests/campaign/mutants`.
     Mutants,
 }
 
@@ -156,7 +156,7 @@ impl Part {
             }
             Run::Soak => (vec![format!("--seed={from}"), format!("--time={}s", time.as_secs())], Vec::new()),
             Run::Mutants => {
-                let run = "run --quiet --locked --manifest-path campaign/mutants/Cargo.toml --target-dir target/mutants/tool --";
+                let run = "run --quiet --locked --manifest-path tests/campaign/mutants/Cargo.toml --target-dir target/mutants/tool --";
                 (run.split(' ').map(String::from).chain(options.of_mutants.iter().cloned()).collect(), Vec::new())
             }
         }

@@ -37,7 +37,7 @@ impl Copy {
     pub fn of(root: &Path, changed: Option<git::Changed>) -> Result<Copy> {
         let (work, files) = (root.join(WORK), git::files(root)?);
         if let Some(path) = missing_path(&files) {
-            return Err(format!("{path} is gone; name its new place in campaign/mutants/src/modules.rs").into());
+            return Err(format!("{path} is gone; name its new place in tests/campaign/mutants/src/modules.rs").into());
         }
         let dropped = fs::read_to_string(work.join("dropped")).unwrap_or_default().lines().map(Into::into).collect();
         let (mutants, keys, places) = Default::default();

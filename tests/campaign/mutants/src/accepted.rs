@@ -1,4 +1,4 @@
-//! Reads the list of survivors that need no test, `campaign/mutants/accepted.txt`.
+//! Reads the list of survivors that need no test, `tests/campaign/mutants/accepted.txt`.
 
 use crate::Result;
 use std::collections::BTreeSet;

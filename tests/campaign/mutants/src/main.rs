@@ -77,7 +77,7 @@ struct Options {
 
 fn run(options: &Options) -> Result<bool> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let root = here.ancestors().nth(2).expect("this crate lies in campaign/mutants");
+    let root = here.ancestors().nth(3).expect("this crate lies in tests/campaign/mutants");
     let accepted = accepted::read(&fs::read_to_string(here.join("accepted.txt"))?)?;
     let changed = options.since.as_ref().map(|commit| git::Changed::since(root, commit)).transpose()?;
     fs::create_dir_all(root.join(copy::WORK))?;
@@ -85,7 +85,7 @@ fn run(options: &Options) -> Result<bool> {
     lock.try_lock().map_err(|_| format!("another run works in {}", copy::WORK))?;
     let mut copy = copy::Copy::of(root, changed)?;
     if let Some(path) = options.paths.iter().find(|path| !copy.keys.iter().any(|key| key.starts_with(*path))) {
-        return Err(format!("{path} has no mutants; campaign/mutants/src/modules.rs says what has").into());
+        return Err(format!("{path} has no mutants; tests/campaign/mutants/src/modules.rs says what has").into());
     }
     let modules = copy.mutants_in(&options.paths).filter_map(|mutant| module_of(&mutant.file));
     let suites: BTreeSet<Suite> = modules.flat_map(|module| module.suites).copied().collect();
