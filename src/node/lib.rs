@@ -43,7 +43,6 @@ use balsa_storage::disk::Disk;
 use balsa_storage::journal::JournalHandle;
 use config::NodeConfig;
 use futures::future::BoxFuture;
-use members::bootstrap;
 use recovery::retired;
 use rollback::SequencesFile;
 use slog::{info, warn, Logger};

@@ -8,7 +8,7 @@ pub(super) mod stored;
 use super::*;
 use crate::bootstrap::{BootstrapError, BootstrapOptions};
 use crate::joining::JoinError;
-use crate::members::{bootstrap_options, founders, registration};
+use crate::members::{bootstrap, bootstrap_options, founders, registration};
 use crate::startup::{listener_options, open_journal, Starting};
 use crate::tasks::first_base;
 use balsa_common::clock::Clock;

@@ -6,7 +6,7 @@ use super::shell::LoopShell;
 use super::siblings::siblings;
 use super::stalls::StallDetector;
 use super::{loop_of, Driver, DriverError, DriverHandle, Leadership, Opened, Sources, Unstarted};
-use crate::host::{DamagedReplica, Host, HostOptions};
+use crate::host::{replica_of_dir, DamagedReplica, Host, HostOptions};
 use crate::log_time::JumpNotices;
 use crate::machine::StateMachine;
 use crate::observe::Observer;
