@@ -2,16 +2,16 @@
 
 use super::backup_location::{backup_folder, StoreArgs};
 use super::copying::{copy_failed, shown, with_bar};
-use super::exit::Failure;
-use super::output::{bytes_text, cell, counted, Table};
-use super::signals::unless_stopped;
-use super::{values, Common};
 use balsa_client::{Client, ClientOptions};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_node::backup::{self, Backup, List};
 use balsa_node::recovery::{Copier, RecoveryError};
 use balsa_s3::BUFFERED_SEGMENT_BYTES;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, cell, counted, Table};
+use balsa_terminal::signals::unless_stopped;
+use balsa_terminal::{values, Common};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! Where backups are stored: a local directory, or `s3://bucket/path`.
 
-use super::exit::Failure;
 use super::local::folder;
 use balsa_node::recovery::Copier;
 use balsa_s3::{self as s3, S3Disk, Settings};
 use balsa_server::archive::Bucket;
+use balsa_terminal::exit::Failure;
 use clap::builder::TypedValueParser;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
@@ -66,5 +66,5 @@ impl StoreArgs {
 
 /// Prints a line in place of the progress bar.
 fn notify(line: &str) {
-    eprintln!("{}{line}", if super::output::stderr_is_terminal() { "\r\x1b[K" } else { "" });
+    eprintln!("{}{line}", if balsa_terminal::output::stderr_is_terminal() { "\r\x1b[K" } else { "" });
 }

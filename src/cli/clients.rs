@@ -1,10 +1,10 @@
 //! `balsa clients`: who is connected, how much they transfer, and what they hold.
 
-use super::exit::Failure;
-use super::output::{bytes_text, cell, Format, Table};
-use super::Common;
 use balsa_common::telemetry::listed;
 use balsa_common::wire::internal::{ClientUsage, HeldResource};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, cell, Format, Table};
+use balsa_terminal::Common;
 use clap::Args;
 use serde_json::{json, Map, Value};
 use std::cmp::Reverse;

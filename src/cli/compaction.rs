@@ -2,13 +2,13 @@
 //!
 //! The cluster performs a requested pass. The command only watches it, and can be interrupted at any time.
 
-use super::bar::Bar;
-use super::exit::Failure;
-use super::moment::{duration_text, moment_text};
-use super::output::{bytes_text, cell, counted, Out, Table};
-use super::{signals, values};
 use balsa_client::{Client, ClientError, CompactionSettings, CompactionStatus, Topic};
 use balsa_common::ids::TimestampMs;
+use balsa_common::moment::{duration_text, moment_text};
+use balsa_terminal::bar::Bar;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, cell, counted, Out, Table};
+use balsa_terminal::{signals, values};
 use clap::Args;
 use futures::{stream, StreamExt, TryStreamExt};
 use serde_json::{json, Value};

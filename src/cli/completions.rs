@@ -3,9 +3,11 @@
 //! Commands and flags are built into the scripts. For topic names, a script runs `balsa` with the partial command line
 //! in [`LINE_ENV`]. That run prints only names, and times out quickly if no server responds.
 
-use super::exit::{Failure, DONE};
-use super::{servers, Cli, Common, Threads};
+use super::Cli;
 use balsa_client::ClientOptions;
+use balsa_terminal::exit::{Failure, DONE};
+use balsa_terminal::threads::Threads;
+use balsa_terminal::{servers, Common};
 use clap::{Arg, Args, Command, CommandFactory};
 use clap_complete::Shell;
 use std::io::{self, Write};

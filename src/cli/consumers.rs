@@ -1,13 +1,14 @@
 //! `balsa consumers`: shows consumer groups and share groups with their members and lag, and resets their offsets.
 
-use super::exit::Failure;
-use super::output::{cell, counted, Format, Table};
-use super::place::{self, offset_at};
 use super::requeue::{self, RequeueArgs};
-use super::{settings, Common};
+use super::settings;
 use balsa_client::{Client, ConsumerGroup, GroupPosition, QueueStatus, Tail};
 use balsa_common::ids::Offset;
 use balsa_state::catalog::GroupSettings;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{cell, counted, Format, Table};
+use balsa_terminal::place::{self, offset_at};
+use balsa_terminal::Common;
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::join_all;
 use serde_json::{json, Value};

@@ -1,11 +1,11 @@
 //! Code shared by `backup`, `restore` and `recover`: disk access, the progress bar and exit codes.
 
-use super::bar::{self, Bar};
-use super::exit::Failure;
-use super::output::stderr_is_terminal;
 use balsa_common::telemetry::chain;
 use balsa_node::identity::IdentityError;
 use balsa_node::recovery::{Copier, CopySizes, RecoveryError};
+use balsa_terminal::bar::{self, Bar};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::stderr_is_terminal;
 use futures::FutureExt;
 use rustix::fs::Mode;
 use std::future::Future;

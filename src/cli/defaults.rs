@@ -1,10 +1,10 @@
 //! `balsa topic defaults`: the cluster-wide defaults for new topics, and the leader zones.
 
-use super::exit::Failure;
-use super::moment::duration_text;
-use super::output::{cell, Table};
-use super::{values, Common};
 use balsa_client::{Client, TopicDefaults};
+use balsa_common::moment::duration_text;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{cell, Table};
+use balsa_terminal::{values, Common};
 use clap::Args;
 use serde_json::json;
 

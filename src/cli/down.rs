@@ -3,13 +3,13 @@
 //! It signals only the process that listens on a node's control socket. A process id in a file could be stale, and
 //! belong to another program by now.
 
-use super::exit::Failure;
 use super::fault::DIR_ENV;
 use super::local::control::{self, Supervised};
 use super::local::{folder, node_dir, ClusterDir};
-use super::output::{counted, Format};
-use super::Common;
 use balsa_common::telemetry::listed;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, Format};
+use balsa_terminal::Common;
 use clap::Args;
 use rustix::process::{kill_process, test_kill_process, Pid, Signal};
 use serde_json::json;

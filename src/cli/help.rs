@@ -2,7 +2,7 @@
 //!
 //! The examples come before the options. They remain clap's `after_help`, because manual pages omit `before_help`.
 
-use super::exit;
+use balsa_terminal::exit;
 use clap::builder::styling::Styles;
 use clap::{Arg, Command};
 

@@ -3,13 +3,13 @@
 //! A follower prints only what a linearizable read has just returned. If no node can answer one, it withdraws what it has
 //! printed. It may skip a holder that came and went between two reads.
 
-use super::exit::Failure;
 use super::locks::{json_line, lock_name, printable, unreadable, Held};
 use super::observer::{below, read_all, Observer};
-use super::output::Out;
 use super::shards::Shards;
-use super::{signals, Common};
 use balsa_client::{ClientError, KeyEntry, KeyRange, Reason};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Out;
+use balsa_terminal::{signals, Common};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
 use std::pin::pin;

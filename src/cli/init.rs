@@ -11,14 +11,14 @@
 mod template;
 
 use super::certificate::{place, Folder};
-use super::credentials::Credentials;
-use super::exit::Failure;
 use super::local::{folder, ADMINISTRATOR, PORT_DEFAULT};
-use super::output::{counted, quoted};
 use super::start::{host, zone};
-use super::{values, Common};
 use balsa_common::directories;
 use balsa_common::limits::NODES_MAX;
+use balsa_terminal::credentials::Credentials;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, quoted};
+use balsa_terminal::{values, Common};
 use clap::Args;
 use serde_json::json;
 use std::fs;

@@ -1,8 +1,8 @@
 //! `balsa inspect`: prints the contents of a stopped node's files without changing them.
 
-use super::exit::Failure;
-use super::Common;
 use balsa_storage::inspect::Kind;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
 

@@ -1,14 +1,14 @@
 //! `balsa key`: reads and appends the records of one key, in an indexed topic.
 
-use crate::exit::Failure;
-use crate::fence::{self, Fence};
-use crate::output::Out;
-use crate::Common;
 use balsa_batch::RecordRef;
 use balsa_client::json_record::texts;
 use balsa_client::{Client, KeyConditions, KeyRecord, Receipt};
 use balsa_common::ids::{KeyVersion, Offset};
 use balsa_common::limits::BATCH_BYTES_MAX;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::fence::{self, Fence};
+use balsa_terminal::output::Out;
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::Read;

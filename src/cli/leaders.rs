@@ -1,10 +1,11 @@
 //! `balsa leaders`: prints partition leaders and follows their changes.
 
-use super::exit::Failure;
-use super::output::Out;
-use super::{outage, signals, Common};
+use super::outage;
 use balsa_client::{CatalogChange, Client, Leader, Topic};
 use balsa_common::ids::Revision;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Out;
+use balsa_terminal::{signals, Common};
 use clap::Args;
 use futures::future::OptionFuture;
 use serde_json::json;

@@ -3,13 +3,14 @@
 //! One file per command. Data goes to standard output, everything else to standard error. Progress is shown on a
 //! terminal only. A broken pipe is not an error. Errors say what to do next.
 //!
-//! A release build does not optimise this crate. Code that handles every record belongs in `balsa-pipe`.
+//! A release build does not optimise this crate. Code that handles every record belongs in `balsa-records`.
 
 // Unlike the standard macros, these do not panic if standard error is closed.
 #[macro_use(eprint, eprintln)]
-extern crate balsa_pipe;
+extern crate balsa_terminal;
 
 mod access;
+mod append;
 mod archive;
 mod backup;
 mod backup_location;
@@ -25,6 +26,7 @@ mod copying;
 mod defaults;
 mod down;
 mod fault;
+mod fence;
 mod habits;
 mod help;
 mod holders;
@@ -46,6 +48,7 @@ mod observer;
 mod outage;
 mod partition;
 mod quota;
+mod read;
 mod receipt;
 mod recover;
 mod requeue;
@@ -62,19 +65,16 @@ mod transaction;
 mod trim;
 mod up;
 mod verify;
+mod view;
 mod work;
 
-use balsa_client::json_record;
-use balsa_common::moment;
-use balsa_pipe::{
-    append, bar, credentials, exit, fence, output, place, read, servers, signals, threads, tls, values, view, Common,
-};
 use balsa_storage::disk::real::RealDisk;
+use balsa_terminal::exit::{self, Failure};
+use balsa_terminal::threads::Threads;
+use balsa_terminal::{servers, Common};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use exit::Failure;
 use std::ffi::OsString;
 use std::process::ExitCode;
-use threads::Threads;
 
 /// Balsa is a replicated log and key-value store. It serves Kafka and etcd clients.
 #[derive(Debug, Parser)]

@@ -5,12 +5,13 @@
 
 use super::child::leased::{renewed, Ending, Leased};
 use super::child::{self, Group, Supervised};
-use super::exit::Failure;
-use super::fence::{NAME_ENV, TOKEN_ENV};
 use super::holders::{self, Subject};
+use super::locks;
 use super::shards::{self, Candidate, Shards};
-use super::{locks, signals, values, Common};
 use balsa_client::{Campaign, ClientError, KeyEntry, Keys, LockOptions, Outcome};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::fence::{NAME_ENV, TOKEN_ENV};
+use balsa_terminal::{signals, values, Common};
 use clap::{ArgGroup, Args};
 use std::convert::Infallible;
 use std::io::{self, IsTerminal};

@@ -3,12 +3,12 @@
 //! Locks and elections are stored alike: each contender has the key `NAME/LEASE`, with its lease id in hexadecimal.
 //! As in etcd, the oldest key below `NAME/` is the holder.
 
-use super::exit::Failure;
 use super::holders::{self, Subject};
-use super::json_record::{exact_id, texts};
-use super::output::{Format, Table};
-use super::Common;
+use balsa_client::json_record::{exact_id, texts};
 use balsa_client::{ClientError, KeyEntry, KeyRange, Keys};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{Format, Table};
+use balsa_terminal::Common;
 use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeSet;

@@ -1,11 +1,11 @@
 //! `balsa logs`: prints the log files of the nodes of `balsa up`. It asks no node, so it also works after a crash.
 
-use super::exit::Failure;
 use super::fault::DIR_ENV;
 use super::local::{folder, ClusterDir};
-use super::output::Out;
-use super::{signals, Common};
 use balsa_common::telemetry::listed;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Out;
+use balsa_terminal::{signals, Common};
 use clap::Args;
 use serde_json::json;
 use std::collections::VecDeque;

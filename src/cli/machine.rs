@@ -4,15 +4,15 @@
 //! Serializing the state after every command would take too long. So the programs are compared block by block, then
 //! started again and compared record by record in the first block that differs.
 
-use super::exit::Failure;
-use super::output::{self, counted, grouped};
-use super::Common;
 use balsa_client::machine::replay::{first_fitting, no_beginning, shared_snapshots, Ask, Told, MARK};
 use balsa_client::machine::snapshot::{difference, short, Snapshot};
 use balsa_client::machine::surroundings::{Surroundings, Topic};
 use balsa_client::machine::{Cluster, ErrorKind};
 use balsa_client::{Chunk, ClientError, Reason};
 use balsa_common::ids::Offset;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{self, counted, grouped};
+use balsa_terminal::Common;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use clap::{Args, Subcommand};
 use futures::{stream, StreamExt, TryStreamExt};

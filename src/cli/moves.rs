@@ -2,11 +2,11 @@
 //!
 //! The cluster performs the moves. The command only watches them, and can be interrupted at any time.
 
-use super::exit::Failure;
-use super::output::{counted, stderr_is_terminal, Table};
-use super::{signals, Common};
 use balsa_client::{Client, ClientError, PlannedMove, PlannedMoves, Reason};
 use balsa_common::ids::NodeId;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, stderr_is_terminal, Table};
+use balsa_terminal::{signals, Common};
 use serde_json::json;
 use std::future::Future;
 use std::time::Duration;

@@ -5,11 +5,8 @@
 mod deployment;
 
 use super::copying::{copy_failed, with_bar};
-use super::exit::Failure;
 use super::local::{config_file, folder, make_certificates, node_dir, PORT_DEFAULT};
-use super::output::{counted, Out};
 use super::start::read_config;
-use super::{values, Common};
 use balsa_common::clock::Clock;
 use balsa_common::directories;
 use balsa_common::ids::NodeId;
@@ -19,6 +16,9 @@ use balsa_node::recovery::{self, Copier, CreatedCluster, NewNode, SurvivingData}
 use balsa_server::tls::TlsMode;
 use balsa_state::catalog::Catalog;
 use balsa_state::loss::{Absent, Ending};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, Out};
+use balsa_terminal::{values, Common};
 use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeSet;

@@ -1,13 +1,14 @@
 //! `balsa node`: lists, adds, demotes, drains, removes and replaces nodes.
 
-use super::exit::Failure;
 use super::moves::{self, Standing};
-use super::output::{counted, Table};
-use super::{node_tls, start, Common};
+use super::{node_tls, start};
 use balsa_client::{Client, ClientError, Layout, NodeEntry, NodeMark, NodeState};
 use balsa_common::ids::NodeId;
 use balsa_common::telemetry::listed_up_to;
 use balsa_node::config::ConfigFile;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, Table};
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::net::SocketAddr;

@@ -1,10 +1,10 @@
 //! TLS for the commands that read or write a node's configuration.
 
-use super::exit::Failure;
-use super::tls;
 use balsa_client::{Client, ClientOptions};
 use balsa_common::wire::NodeTls;
 use balsa_server::tls::{NameRule, TlsMode, TlsOptions};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::tls;
 use std::net::IpAddr;
 
 /// A client of a node with this configuration, as another node would be.

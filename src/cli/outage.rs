@@ -4,11 +4,11 @@
 //! node reports the cause. A status request, however, immediately returns which peers the node can reach. A node without
 //! a majority may be the one that is cut off, so the others are asked too.
 
-use super::exit::Failure;
-use super::Common;
 use balsa_client::{ClientOptions, ClusterStatus, NodeState};
 use balsa_common::ids::NodeId;
 use balsa_common::telemetry::nodes_text;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use futures::future::join_all;
 use std::future::Future;
 use std::time::Duration;

@@ -1,11 +1,12 @@
 //! `balsa partition`: moves a partition, transfers its leadership, or recovers it.
 
-use super::exit::Failure;
 use super::moves::{self, Standing};
-use super::values::Limit;
-use super::{recover, Common};
+use super::recover;
 use balsa_client::{Client, ClientError, TopicDefaults};
 use balsa_common::ids::NodeId;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::values::Limit;
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 
 /// Move a partition, transfer its leadership, or recover it

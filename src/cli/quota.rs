@@ -1,10 +1,10 @@
 //! `balsa quota`: limits how fast users and client ids produce and consume.
 
-use super::exit::Failure;
-use super::output::{cell, Format, Table};
-use super::values::{self, Limit};
-use super::Common;
 use balsa_client::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{cell, Format, Table};
+use balsa_terminal::values::{self, Limit};
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 

@@ -1,10 +1,10 @@
 //! `balsa receipt`: says whether the log still has the records of some receipts. `Client::check_receipt` decides.
 
-use super::exit::Failure;
-use super::output::counted;
-use super::Common;
 use balsa_client::{Receipt, ReceiptState};
 use balsa_common::ids::{Digest, Offset, Term, TimestampMs};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
+use balsa_terminal::Common;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use clap::Args;
 use futures::{stream, StreamExt};

@@ -3,16 +3,16 @@
 
 use super::backup_location::StoreArgs;
 use super::copying::{copier, copy_failed};
-use super::exit::Failure;
 use super::local::folder;
 use super::new_cluster::{tell_endings, NewClusterArgs};
-use super::{signals, Common};
 use balsa_client::{Client, PartitionStatus, Reason};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::{NodeId, TimestampMs};
 use balsa_common::wire::Account;
 use balsa_node::recovery::{Copier, Survivors};
 use balsa_state::catalog::TopicKind;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::{signals, Common};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::collections::BTreeSet;

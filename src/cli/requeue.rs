@@ -1,10 +1,10 @@
 //! `balsa consumers requeue` and `discard`: what becomes of a share group's failed jobs.
 
-use super::exit::Failure;
-use super::output::counted;
-use super::Common;
 use balsa_client::Client;
 use balsa_common::wire::internal::{DiscardRequest, RequeueRequest, RequeueResponse};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
+use balsa_terminal::Common;
 use clap::Args;
 use serde_json::json;
 use std::time::{Duration, Instant};

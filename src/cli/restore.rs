@@ -7,13 +7,14 @@ pub(super) mod topic;
 
 use super::backup_location::{backup_folder, StoreArgs};
 use super::copying::{copy_failed, shown};
-use super::exit::Failure;
 use super::new_cluster::NewClusterArgs;
-use super::{moment, Common};
 use balsa_common::clock::Clock;
+use balsa_common::moment;
 use balsa_import::inventory::{parse_accepted, SourceKind};
 use balsa_node::backup::{remnant_of, Choice};
 use balsa_node::recovery::Copier;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use clap::Args;
 use std::path::PathBuf;
 

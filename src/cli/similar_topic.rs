@@ -3,8 +3,8 @@
 //! The candidates come from listing topics with the user's own credentials. The server filters that list by permission,
 //! so a suggestion reveals nothing that `balsa topic list` would not.
 
-use super::exit::Failure;
-use super::Common;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use clap::ArgMatches;
 use std::time::Duration;
 use strsim::osa_distance;

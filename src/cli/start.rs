@@ -1,12 +1,8 @@
 //! `balsa start`: runs one node, from a configuration file or as a single-node cluster.
 
-use super::exit::Failure;
 use super::local::{
     check_ports_of_new, config_file, first_node, folder, joined, node_dir, temporary, ClusterDir, Parent,
 };
-use super::threads::Threads;
-use super::tls::TlsArgs;
-use super::{servers, signals, values, Common};
 use balsa_common::clock::Clock;
 use balsa_common::level::Level;
 use balsa_common::limits::PARTITIONS_MAX;
@@ -18,6 +14,10 @@ use balsa_node::{NodeError, Sizes, World};
 use balsa_server::tls::{TlsMode, TlsOptions};
 use balsa_state::catalog::validate_zone;
 use balsa_storage::disk::file_system::{caution, Caution};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::threads::Threads;
+use balsa_terminal::tls::TlsArgs;
+use balsa_terminal::{servers, signals, values, Common};
 use clap::builder::FalseyValueParser;
 use clap::Args;
 use rustix::fs::Mode;

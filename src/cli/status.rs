@@ -1,12 +1,13 @@
 //! `balsa status`: nodes, partitions, leaders, lag, and problems.
 
-use super::exit::Failure;
+use super::kv;
 use super::moves::{nodes_text, numbers};
-use super::output::{cell, counted, stdout_is_terminal, Out, Table};
-use super::{kv, signals, Common};
 use balsa_client::{Client, ClientError, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
 use balsa_common::level::{Level, Program};
 use balsa_common::wire;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{cell, counted, stdout_is_terminal, Out, Table};
+use balsa_terminal::{signals, Common};
 use clap::Args;
 use serde::Serialize;
 use serde_json::{json, Value};

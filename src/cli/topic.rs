@@ -6,15 +6,16 @@ mod rules;
 
 use super::archive::{tiers::TopicTiers, LocalRetention};
 use super::compaction::{self, CompactionArgs, Description};
-use super::exit::Failure;
-use super::moment::duration_text;
-use super::moves::Standing;
-use super::output::{bytes_text, cell, counted, Format, Out, Table};
-use super::settings::Setting;
-use super::values::{age, bytes, Limit};
-use super::{defaults, fence, moves, settings, trim, values, Common};
+use super::moves::{self, Standing};
+use super::settings::{self, Setting};
+use super::{defaults, fence, trim};
 use balsa_client::{Client, ClientError, CompactionSettings, Partition, Retention, Topic, TopicChange};
+use balsa_common::moment::duration_text;
 use balsa_common::wire::TopicSize;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, cell, counted, Format, Out, Table};
+use balsa_terminal::values::{self, age, bytes, Limit};
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 

@@ -1,10 +1,10 @@
 //! `balsa transaction`: shows transactions, and aborts one that holds readers back.
 
-use super::exit::Failure;
-use super::moment::duration_text;
-use super::output::{cell, Format, Table};
-use super::Common;
 use balsa_client::{Client, TransactionStatus};
+use balsa_common::moment::duration_text;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{cell, Format, Table};
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! `balsa topic trim` and `purge`: move the start of a topic's partitions forward, and print what was dropped.
 
-use super::exit::Failure;
-use super::output::{counted, Out};
-use super::place::{self, OffsetArgument};
 use balsa_client::{Client, ReadFrom};
 use balsa_common::clock::Clock;
 use balsa_common::ids::Offset;
 use balsa_common::results::RuleRejection;
 use balsa_state::catalog::FORGETS_KEYS;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, Out};
+use balsa_terminal::place::{self, OffsetArgument};
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;

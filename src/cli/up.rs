@@ -6,11 +6,11 @@
 mod detached;
 mod temporary;
 
-use super::exit::Failure;
 use super::local::{check_ports_of_new, folder, ClusterDir, FaultArgs, Faults, Nodes, ADMINISTRATOR, PORT_DEFAULT};
-use super::output::{counted, quoted};
-use super::{credentials, signals, values, Common};
 use balsa_common::limits::NODES_MAX;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, quoted};
+use balsa_terminal::{credentials, signals, values, Common};
 use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeMap;

@@ -11,8 +11,8 @@ use balsa_import::inventory::is_accepted;
 use balsa_kafka::acls::{is_distinguished_name, to_right, ANY, DENY};
 use balsa_kafka::messages::{AclCreation, AclEntry, AclFilter, DescribeAclsResponse};
 use balsa_kafka::{apis, errors};
-use balsa_pipe::exit::Failure;
-use balsa_pipe::output::counted;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

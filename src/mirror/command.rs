@@ -8,7 +8,7 @@ use crate::supervisor::Mirror;
 use crate::{promote, status, verify, Result};
 use balsa_client::{Client, ClientOptions};
 use balsa_import::inventory::{parse_accepted, SourceKind, ACLS, OFFSETS, SCHEMAS};
-use balsa_pipe::{values, Common, Running};
+use balsa_terminal::{values, Common, Running};
 use clap::{Args, Subcommand};
 use regex_lite::Regex;
 use std::path::PathBuf;
@@ -261,8 +261,9 @@ pub fn run(common: &Common, mut args: MirrorArgs) -> Running<'_> {
             Verb::Promote { copy, wait, is_move, drill, .. } => {
                 let purpose =
                     [(is_move, Purpose::Move), (drill, Purpose::Drill)].into_iter().find(|it| it.0).map(|it| it.1);
-                let advised =
-                    |failure: balsa_pipe::exit::Failure| failure.advised("if the source is gone for good, add --force");
+                let advised = |failure: balsa_terminal::exit::Failure| {
+                    failure.advised("if the source is gone for good, add --force")
+                };
                 copy.connect(target).await.map_err(advised)?.promote(common, wait, purpose).await
             }
             Verb::Verify { source } => verify::run(common, &source.connect().await?, &target, &source.topics).await,

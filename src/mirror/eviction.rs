@@ -5,7 +5,7 @@ use crate::source::{ClientSettings, Connection};
 use crate::Result;
 use balsa_kafka::messages::{LeaveGroupRequest, LeaveGroupResponse, LeavingMember};
 use balsa_kafka::{apis, errors};
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 
 /// `settings` are those of a Kafka client, and `bootstrap.servers` is the coordinator. A member that has left is no error.
 ///

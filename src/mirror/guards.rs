@@ -5,6 +5,7 @@
 
 use crate::decisions::report::{Finding, Part, Weight};
 use crate::plan::{Action, TopicPlan};
+use crate::revisions::{raise_if_unused, HOW_TO_RAISE};
 use crate::source::SourcePartition;
 use crate::supervisor::Mirror;
 use crate::target::{self, PARTITIONS_AT_ONCE};
@@ -13,9 +14,8 @@ use balsa_client::Client;
 use balsa_common::ids::Offset;
 use balsa_common::wire::internal::{copy_request::Change, CopiedBatch, CopyState, TargetTopic};
 use balsa_import::inventory::{FENCES, SESSIONS};
-use balsa_pipe::exit::Failure;
-use balsa_pipe::revisions::{raise_if_unused, HOW_TO_RAISE};
 use balsa_state::partition::Guards;
+use balsa_terminal::exit::Failure;
 use bytes::Bytes;
 use futures::{stream, StreamExt, TryStreamExt};
 use std::time::{Duration, Instant};

@@ -9,11 +9,12 @@
 //! - `supervisor`: follows the source's topics, and checks each partition before it is copied.
 //! - `fetcher`, `comparisons`: copy records.
 //! - `offsets`, `own_offsets`, `queues`, `schemas`, `acls`, `guards`: copy the rest, as `decisions` says.
+//! - `revisions`: keeps fencing tokens rising, also for `balsa kv import`.
 //! - `report`: whether a promotion would be complete.
 //! - `run`, `promote`, `status`, `verify`: one command each.
 
 #[macro_use(eprintln)]
-extern crate balsa_pipe;
+extern crate balsa_terminal;
 
 mod acls;
 mod command;
@@ -30,6 +31,7 @@ mod plan;
 mod promote;
 mod queues;
 mod report;
+pub mod revisions;
 mod run;
 mod schemas;
 mod settings;
@@ -42,4 +44,4 @@ mod verify;
 pub use command::{run, MirrorArgs};
 pub use eviction::remove_members;
 
-type Result<T, E = balsa_pipe::exit::Failure> = std::result::Result<T, E>;
+type Result<T, E = balsa_terminal::exit::Failure> = std::result::Result<T, E>;

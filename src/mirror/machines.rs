@@ -7,7 +7,7 @@ use crate::supervisor::Mirror;
 use crate::Result;
 use balsa_batch::{self as batch, Record};
 use balsa_import::batches::convert;
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 
 pub const NOT_MOVABLE: &str = "a state machine cannot continue from a copy of its log, which has another id; \
     move it with a backup of the whole cluster";

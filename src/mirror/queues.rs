@@ -14,8 +14,8 @@ use crate::Result;
 use balsa_client::Client;
 use balsa_common::telemetry::listed_up_to;
 use balsa_common::wire::internal::{mirror_note::Kind, target_topic::Stage, CopyOffsetsRequest};
-use balsa_pipe::exit::Failure;
 use balsa_state::catalog::{GroupSettings, GROUP_SETTINGS};
+use balsa_terminal::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 
 const STALE: &str =

@@ -9,7 +9,7 @@ use balsa_client::Client;
 use balsa_common::wire::internal::{
     mirror_note::Kind, mirror_report::Item, target_topic::Stage, MirrorNote, MirrorReport, TargetTopic,
 };
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 use prost::Message;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

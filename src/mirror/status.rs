@@ -12,9 +12,9 @@ use balsa_common::moment::duration_text;
 use balsa_common::wire::internal::{
     copy_state::Phase, mirror_note::Kind, mirror_report::Item, target_topic::Stage, CopyState, TargetTopic,
 };
-use balsa_pipe::exit::Failure;
-use balsa_pipe::output::{counted, Table};
-use balsa_pipe::Common;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, Table};
+use balsa_terminal::Common;
 use futures::{stream, StreamExt, TryStreamExt};
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -58,7 +58,7 @@ pub async fn commit(client: &Client, group: &str, offsets: &[Offset], is_final: 
             is_share: false,
         });
         let about = format!("cannot copy the offsets of group {group:?}");
-        own += copied.await.map_err(|error| balsa_pipe::exit::Failure::from(error).about(&about))?;
+        own += copied.await.map_err(|error| balsa_terminal::exit::Failure::from(error).about(&about))?;
     }
     Ok(own)
 }

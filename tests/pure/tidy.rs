@@ -110,7 +110,9 @@ const OUTSIDE: &[&str] = &[
     "src/common/resolver.rs",
     "src/cli",
     "src/mirror",
-    "src/pipe",
+    "src/bench",
+    "src/records",
+    "src/terminal",
     "src/client/views",
     "src/client/machine/cluster.rs",
     "src/client/machine/folder.rs",
@@ -119,6 +121,9 @@ const OUTSIDE: &[&str] = &[
     "src/registry",
     "src/s3",
 ];
+
+/// Where `eprint!` and `eprintln!` are those of `src/terminal/stderr.rs`.
+const HAS_PRINT_MACROS: &[&str] = &["src/bench/", "src/cli/", "src/mirror/", "src/records/", "src/terminal/"];
 
 /// Where wall-clock time or unseeded randomness may be asked for at all.
 const CLOCK_SOURCES: &[&str] = &["src/common/clock.rs"];
@@ -161,11 +166,11 @@ fn code(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod ").next().unwrap_or(text)
 }
 
-/// The standard macros panic on a closed pipe. Only `pipe` and the crates above it have replacements, in `src/pipe/stderr.rs`.
+/// The standard macros panic on a closed pipe. Only `terminal` and its users have replacements, in `src/terminal/stderr.rs`.
 #[test]
 fn printing_cannot_panic() {
     for (name, text) in sources().into_iter().filter(|(name, _)| !name.contains("tests")) {
-        let has_replacements = ["src/pipe/", "src/mirror/", "src/cli/"].iter().any(|it| name.starts_with(it));
+        let has_replacements = HAS_PRINT_MACROS.iter().any(|it| name.starts_with(it));
         let lines = code(&text).lines().filter(|line| !line.trim_start().starts_with("//"));
         for word in lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && !"_:!".contains(c))) {
             let prints =

@@ -1,16 +1,16 @@
 //! `balsa issuer`: the identity providers whose tokens the cluster accepts.
 
 use super::{change, or_dash};
-use crate::credentials::read_token;
-use crate::exit::Failure;
-use crate::output::Table;
-use crate::Common;
 use balsa_client::Client;
 use balsa_common::access::{issuer_of, AccessChange, GroupRole, Issuer, IssuerOptions, Right, Subject, ROOT};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_common::telemetry::listed;
 use balsa_common::{tls, wire};
+use balsa_terminal::credentials::read_token;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Table;
+use balsa_terminal::Common;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use clap::{Args, Subcommand};
 use serde_json::json;

@@ -8,12 +8,12 @@ pub(super) mod role;
 pub(super) mod user;
 pub(super) mod whoami;
 
-use super::exit::Failure;
-use super::Common;
 use balsa_client::Client;
 use balsa_common::access::{issuer_of, AccessChange, Right, Subject};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::AccessRules;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use serde_json::json;
 
 /// Makes changes, prints `done`, and names the nodes on which they don't hold yet.

@@ -1,13 +1,13 @@
 //! `balsa rights`: lists permissions, and turns access control on and off.
 
 use super::{change, or_dash};
-use crate::exit::Failure;
-use crate::output::{grouped, Out, Table};
-use crate::Common;
 use balsa_client::Client;
 use balsa_common::access::{AccessChange, Permission, Refusals, Right, ROOT};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::AccessRules;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{grouped, Out, Table};
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 

@@ -1,11 +1,11 @@
 //! `balsa role`: named sets of permissions that several users share.
 
 use super::{change, denials_of, or_dash};
-use crate::exit::Failure;
-use crate::output::Table;
-use crate::Common;
 use balsa_client::Client;
 use balsa_common::access::{check_name, AccessChange, Subject, ROOT};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Table;
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::collections::BTreeMap;

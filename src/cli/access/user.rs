@@ -1,13 +1,13 @@
 //! `balsa user`: users, their passwords and tokens. A new password stays on this machine: the cluster gets its verifiers.
 
 use super::{change, or_dash};
-use crate::credentials::read_secret;
-use crate::exit::Failure;
-use crate::output::Table;
-use crate::{values, Common};
 use balsa_client::Client;
 use balsa_common::access::{check_name, AccessChange, Subject};
 use balsa_common::telemetry::listed;
+use balsa_terminal::credentials::read_secret;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Table;
+use balsa_terminal::{values, Common};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};

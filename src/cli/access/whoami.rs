@@ -1,7 +1,7 @@
 //! `balsa whoami`: prints the user that the cluster takes the caller for.
 
-use crate::exit::Failure;
-use crate::Common;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use clap::Args;
 use serde_json::json;
 

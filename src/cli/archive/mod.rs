@@ -6,14 +6,14 @@ pub(super) mod tiers;
 pub(super) mod verify;
 
 use super::backup_location::{backup_folder, StoreArgs};
-use super::exit::Failure;
 use super::settings::Setting;
-use super::values::{age, bytes, duration, Limit};
-use super::Common;
 use balsa_client::{Client, ClientOptions, TopicChange};
 use balsa_common::wire::internal::change_archive_request::Change;
 use balsa_common::wire::internal::ArchiveState;
 use balsa_state::catalog::{Tiering, LOCATION_BYTES_MAX};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::values::{age, bytes, duration, Limit};
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -2,14 +2,14 @@
 
 use crate::backup_location::StoreArgs;
 use crate::copying::{copier, copy_failed};
-use crate::exit::Failure;
-use crate::output::{bytes_text, cell, Table};
 use crate::restore::topic::{machine_warning, Destination, Offsets};
-use crate::Common;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_import::inventory::{parse_accepted, SourceKind};
 use balsa_node::backup::ArchivedTopic;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, cell, Table};
+use balsa_terminal::Common;
 use clap::Args;
 use serde_json::json;
 use std::sync::Arc;

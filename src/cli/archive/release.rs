@@ -1,9 +1,9 @@
 //! `balsa archive release`: shows or deletes the objects that no partition lists, and that no node deletes by itself.
 
-use crate::exit::Failure;
-use crate::output::{bytes_text, counted};
-use crate::Common;
 use balsa_common::wire::internal::{change_archive_request::Change, ReleasedObjects};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, counted};
+use balsa_terminal::Common;
 use serde_json::json;
 
 pub(super) async fn run(common: &Common, named: Option<&str>, is_dry_run: bool) -> Result<(), Failure> {

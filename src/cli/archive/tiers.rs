@@ -1,11 +1,11 @@
 //! Shows how much of a topic is on the local disks and in the archive, for `archive status` and `topic describe`.
 
-use crate::exit::Failure;
-use crate::moment::duration_text;
-use crate::output::{bytes_text, Table};
-use crate::Common;
 use balsa_client::{Client, ClientError};
+use balsa_common::moment::duration_text;
 use balsa_common::wire::internal::{archive_state::Topic, Tiers};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, Table};
+use balsa_terminal::Common;
 use futures::future::join_all;
 use serde_json::{json, Value};
 

@@ -2,15 +2,15 @@
 
 use crate::backup_location::StoreArgs;
 use crate::copying::copy_failed;
-use crate::exit::Failure;
-use crate::output::{bytes_text, clear, counted, show};
-use crate::Common;
 use balsa_client::Client;
 use balsa_common::wire::internal::VerifiedObject;
 use balsa_node::backup::rebuild_object;
 use balsa_node::recovery::Copier;
 use balsa_server::archive::Bucket;
 use balsa_state::partition::Row;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, clear, counted, show};
+use balsa_terminal::Common;
 use serde_json::json;
 use std::path::Path;
 

@@ -3,12 +3,12 @@
 //! The benchmark starts its own cluster in a temporary directory, so it never disturbs a cluster in use. Under a light
 //! load it kills or freezes the leader, then measures the time until an append *sent* after the fault is acknowledged.
 
-use super::{append, measure};
-use super::{Common, Failure};
+use super::{measure, Common, Failure};
 use crate::local::{check_ports_of_new, folder, ClusterDir, Nodes};
-use crate::values;
+use balsa_bench::append;
 use balsa_client::{AppendConditions, Client, ClientOptions, NewTopic};
 use balsa_common::clock::Clock;
+use balsa_terminal::values;
 use clap::Args;
 use serde_json::{json, Value};
 use std::path::PathBuf;

@@ -1,11 +1,14 @@
-//! `balsa bench`. The loads are generated in `balsa-pipe`.
+//! `balsa bench`. The loads are generated in `balsa-bench`.
 
 mod failover;
+mod idle;
+mod loads;
 
-use super::exit::Failure;
-use super::{signals, Common};
-use balsa_pipe::bench::{self, append, idle, read};
+use balsa_bench::append::Flow;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::{signals, Common};
 use clap::{Args, Subcommand};
+use loads::{FlowArgs, LoadArgs, ReadLoadArgs};
 
 /// Measure throughput, latency, failover time and idle load
 #[derive(Debug, Args)]
@@ -36,16 +39,16 @@ Examples:
   balsa bench append --rate 5000 --in-flight 1000")]
     Append {
         #[command(flatten)]
-        flow: append::Flow,
+        flow: FlowArgs,
         #[command(flatten)]
-        load: append::Load,
+        load: LoadArgs,
     },
     /// Measure latency with one append in flight
     #[command(after_help = "Example:\n  balsa bench latency --record-bytes 1000")]
-    Latency(append::Load),
+    Latency(LoadArgs),
     /// Read the topic from its start
     #[command(after_help = "Example:\n  balsa bench read --clients 4")]
-    Read(read::ReadLoad),
+    Read(ReadLoadArgs),
     /// Measure failover time on a temporary cluster
     #[command(after_help = failover::HELP)]
     Failover(failover::FailoverArgs),
@@ -56,10 +59,10 @@ Examples:
 
 pub(super) async fn run(common: &Common, args: BenchArgs) -> Result<(), Failure> {
     match args.what {
-        What::Append { flow, load } => measure(bench::append(common, "append", load.with(flow))).await,
-        What::Latency(load) => measure(bench::append(common, "latency", load)).await,
-        What::Read(load) => measure(bench::read(common, load)).await,
-        What::Idle(args) => measure(bench::idle(common, args)).await,
+        What::Append { flow, load } => measure(balsa_bench::append(common, "append", load.with(flow.into()))).await,
+        What::Latency(load) => measure(balsa_bench::append(common, "latency", load.with(Flow::ONE_AT_A_TIME))).await,
+        What::Read(load) => measure(balsa_bench::read(common, load.into())).await,
+        What::Idle(args) => measure(idle::run(common, args)).await,
         What::Failover(args) => failover::run(common, args).await, // it stops its nodes when it is interrupted
     }
 }

@@ -1,11 +1,11 @@
 //! A directory with a CA and the certificates it issued. Each is stored as `NAME.pem` and `NAME.key`.
 //! A node that has a directory `nodes/NAME`, from `balsa init`, gets them there, with a copy of `ca.pem`.
 
-use crate::exit::Failure;
 use balsa_common::clock::Clock;
 use balsa_common::directories;
 use balsa_common::ids::TimestampMs;
 use balsa_common::tls::{self, Holder, Issued, Span, Unfit};
+use balsa_terminal::exit::Failure;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -9,11 +9,11 @@ mod rotate;
 pub(super) use folder::{place, Folder};
 pub(super) use renew::names_of_node;
 
-use super::exit::Failure;
 use super::local::folder;
-use super::moment;
-use super::{values, Common};
 use balsa_common::clock::Clock;
+use balsa_common::moment;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::{values, Common};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::net::IpAddr;

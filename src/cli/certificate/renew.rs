@@ -1,8 +1,8 @@
 //! `balsa certificate renew`: reissues the certificates of a directory, with the names that they have.
 
 use super::folder::{Folder, Pair, AUTHORITY};
-use crate::exit::Failure;
 use balsa_common::tls::{self, Subject};
+use balsa_terminal::exit::Failure;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;

@@ -10,10 +10,10 @@
 //! ```
 
 use super::folder::{place, Folder, AUTHORITY, NEXT_AUTHORITY};
-use crate::exit::Failure;
-use crate::Common;
 use balsa_common::tls::{self, fingerprint, Identity, Unfit};
 use balsa_common::wire::{Authorities, NodeTls};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use clap::{Args, ValueEnum};
 use rustls::pki_types::CertificateDer;
 use serde_json::json;

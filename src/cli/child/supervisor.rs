@@ -7,9 +7,9 @@
 //! each [`Order`] and each [`Report`] is a line of JSON, and the end of the parent's stream asks for SIGKILL.
 
 use super::Tree;
-use crate::exit::Failure;
-use crate::threads::Threads;
 use balsa_common::clock::Moment;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::threads::Threads;
 use rustix::io::{fcntl_setfd, FdFlags};
 use rustix::net::{recvmsg, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use serde::{Deserialize, Serialize};

@@ -3,13 +3,13 @@
 mod check;
 mod logins;
 
-use super::exit::Failure;
-use super::output::counted;
 use super::start::{host, read_config, VolatileArgs};
-use super::Common;
 use balsa_common::level::Level;
 use balsa_node::config::{NodeAddresses, NodeConfig};
 use balsa_server::tls::TlsOptions;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
+use balsa_terminal::Common;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::path::PathBuf;

@@ -5,12 +5,12 @@
 mod observer;
 mod sessions;
 
-use super::exit::Failure;
 use super::local::control::{Process, Request, State};
 use super::local::{folder, ClusterDir, LostResponses};
-use super::output::{cell, counted, Table};
-use super::{values, Common};
 use balsa_common::telemetry::listed;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{cell, counted, Table};
+use balsa_terminal::{values, Common};
 use clap::{Args, Subcommand};
 use observer::Observer;
 use serde_json::json;

@@ -1,14 +1,14 @@
 //! Compares the states of a local cluster's processes with what its nodes believe, to find leaders and to wait for the
 //! cluster's reaction to a fault.
 
-use crate::credentials::Credentials;
-use crate::exit::Failure;
 use crate::local::control::{self, Process, Request, State};
 use crate::local::{administrator, node_dir, probe_options, ClusterDir};
-use crate::Common;
 use balsa_client::{ClusterStatus, NodeState, PartitionStatus};
 use balsa_common::ids::NodeId;
 use balsa_common::wire::{StatusRequest, StatusResponse};
+use balsa_terminal::credentials::Credentials;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::Common;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

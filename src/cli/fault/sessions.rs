@@ -1,13 +1,13 @@
 //! Faults of clients' sessions: a lease expires, or a consumer group loses its members. They use the cluster's ordinary API.
 
 use super::observer::Observer;
-use crate::credentials::Credentials;
-use crate::exit::Failure;
-use crate::json_record::exact_id;
 use crate::local::{administrator, ClusterDir, ADMINISTRATOR};
-use crate::output::counted;
-use crate::Common;
+use balsa_client::json_record::exact_id;
 use balsa_client::{Client, ClientOptions, KeyRange};
+use balsa_terminal::credentials::Credentials;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
+use balsa_terminal::Common;
 use serde_json::json;
 
 /// Uses the directory's administrator, if it has one.

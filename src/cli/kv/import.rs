@@ -4,10 +4,6 @@
 //! continues where it stopped. Keys with leases are written last, because nobody renews their leases during the import.
 
 use super::source::{Source, SourceArgs};
-use crate::bar::Bar;
-use crate::exit::Failure;
-use crate::output::{bytes_text, counted, grouped};
-use crate::Common;
 use balsa_client::{Client, ClientError, KeyRange, Keys, Reason};
 use balsa_common::access::behind;
 use balsa_common::limits::KEYS_OPERATIONS_MAX;
@@ -15,6 +11,10 @@ use balsa_common::wire::etcd::etcdserverpb::{
     request_op::Request, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
 };
 use balsa_common::wire::etcd::mvccpb::KeyValue;
+use balsa_terminal::bar::Bar;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, counted, grouped};
+use balsa_terminal::Common;
 use bytes::Bytes;
 use clap::Args;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -268,12 +268,12 @@ fn explained(error: ClientError) -> Failure {
 
 /// Fails if Balsa's revision stays below `wanted`.
 async fn raise_revision(client: &Client, key: &Bytes, wanted: i64) -> Result<(), Failure> {
-    let current = balsa_pipe::revisions::raise_if_unused(client, key, wanted).await?;
+    let current = balsa_mirror::revisions::raise_if_unused(client, key, wanted).await?;
     if current >= wanted {
         return Ok(());
     }
     let what = format!("Balsa's revision, {current}, is below etcd's, {wanted}, so fencing tokens would go back");
     Err(Failure::precondition(what + "; nothing was imported")
-        .advised(balsa_pipe::revisions::HOW_TO_RAISE)
+        .advised(balsa_mirror::revisions::HOW_TO_RAISE)
         .advised("if no program compares tokens or revisions with earlier ones, add --allow-lower-revisions"))
 }

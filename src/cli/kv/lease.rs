@@ -1,10 +1,10 @@
 //! `balsa kv put`, with its lease and its condition.
 
-use crate::exit::Failure;
-use crate::json_record::exact_id;
-use crate::output::Out;
-use crate::values;
+use balsa_client::json_record::exact_id;
 use balsa_client::{Condition, Is, Keys, Operation, Outcome, Transaction};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Out;
+use balsa_terminal::values;
 use serde_json::json;
 use std::time::Duration;
 

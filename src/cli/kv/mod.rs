@@ -8,13 +8,13 @@ mod source;
 
 pub(super) use quota::{usage_json, usage_text};
 
-use super::exit::Failure;
-use super::json_record::{exact_id, texts};
-use super::output::Out;
-use super::{signals, values, Common};
+use balsa_client::json_record::{exact_id, texts};
 use balsa_client::{ClientOptions, KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
 use balsa_common::limits::KEYS_REQUEST_BYTES_MAX;
 use balsa_common::telemetry::listed;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Out;
+use balsa_terminal::{signals, values, Common};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::io::{self, Read};
@@ -180,7 +180,7 @@ async fn execute(common: &Common, args: KvArgs) -> Result<(), Failure> {
             let deleted = keys.delete_in_parts(&range(&key, prefix)?).await?;
             match out.is_json() {
                 true => out.json(&json!({ "deleted": deleted }))?,
-                false => eprintln!("deleted {}", super::output::counted(deleted, "key")),
+                false => eprintln!("deleted {}", balsa_terminal::output::counted(deleted, "key")),
             }
         }
         Verb::Quota(args) => quota::run(common, &keys, args).await?,

@@ -1,10 +1,10 @@
 //! `balsa kv quota`: shows or sets how much the keys may use, and how long their history is kept.
 
-use crate::exit::Failure;
-use crate::{values, Common};
 use balsa_client::{Keys, KeysQuota};
 use balsa_common::moment::duration_text;
 use balsa_common::wire::KeysUsage;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::{values, Common};
 use bytesize::ByteSize;
 use clap::Args;
 use serde_json::{json, Value};

@@ -1,7 +1,5 @@
 //! Reads from the etcd cluster that `balsa kv import` copies. It never writes there, and never sends Balsa's credentials.
 
-use crate::credentials::read_secret;
-use crate::exit::Failure;
 use balsa_common::backoff::Backoff;
 use balsa_common::dial;
 use balsa_common::telemetry::chain;
@@ -10,6 +8,8 @@ use balsa_common::wire::etcd::etcdserverpb::{
     auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient, AuthenticateRequest,
     LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
 };
+use balsa_terminal::credentials::read_secret;
+use balsa_terminal::exit::Failure;
 use clap::Args;
 use std::cell::{Cell, RefCell};
 use std::error::Error;

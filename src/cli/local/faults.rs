@@ -5,13 +5,13 @@
 //! speed.
 
 use super::{LostResponses, Nodes};
-use crate::exit::Failure;
-use crate::{values, Common};
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
 use balsa_common::moment::moment_text;
 use balsa_common::random::Random;
 use balsa_common::telemetry::listed;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::{values, Common};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde_json::{json, Value};

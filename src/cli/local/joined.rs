@@ -1,8 +1,8 @@
 //! The directory of a node that joins an existing cluster: `DIR/node.toml` and `DIR/data`.
 
-use crate::exit::Failure;
 use balsa_node::config::ConfigFile;
 use balsa_server::tls::TlsOptions;
+use balsa_terminal::exit::Failure;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 

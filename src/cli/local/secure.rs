@@ -11,13 +11,13 @@
 
 use super::ClusterDir;
 use crate::certificate::{self, Folder};
-use crate::credentials::Credentials;
-use crate::exit::Failure;
-use crate::tls::TlsArgs;
 use balsa_client::{Client, ClientOptions};
 use balsa_common::access::{AccessChange, ROOT};
 use balsa_node::config::NodeSection;
 use balsa_server::tls::{TlsMode, TlsOptions};
+use balsa_terminal::credentials::Credentials;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::tls::TlsArgs;
 use rand::distributions::{Alphanumeric, DistString};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -5,9 +5,9 @@
 //! the next temporary cluster of the same user removes it.
 
 use super::{is_locked, ClusterDir};
-use crate::exit::Failure;
 use balsa_node::config::{NodeConfig, NodeSection};
 use balsa_node::Sizes;
+use balsa_terminal::exit::Failure;
 use rustix::process::{geteuid, getppid};
 use std::fs::{self, DirBuilder, File};
 use std::future::Future;

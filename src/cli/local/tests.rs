@@ -1,9 +1,9 @@
 //! The folder of a local cluster: what is made, what is gone on with, and what is refused. No node starts.
 
 use super::*;
-use crate::credentials::Credentials;
 use crate::tests::{own_ip, TempDir};
 use balsa_server::tls::TlsMode;
+use balsa_terminal::credentials::Credentials;
 use std::os::unix::fs::PermissionsExt;
 
 #[test]

@@ -2,12 +2,12 @@
 
 use super::renumbered;
 use crate::certificate::{place, Folder};
-use crate::exit::Failure;
 use crate::local::{node_dir, ADMINISTRATOR};
-use crate::output::quoted;
 use balsa_common::access::ROOT;
 use balsa_node::recovery::NewNode;
 use balsa_state::access::Access;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::quoted;
 use std::fs;
 use std::path::{Path, PathBuf};
 use toml::Table;

@@ -1,6 +1,5 @@
 //! Checks that a restored topic is as protected as its original: by permissions, and by its partitions' guards.
 
-use crate::exit::Failure;
 use balsa_client::Client;
 use balsa_common::access::{Kind, Names, Right};
 use balsa_common::telemetry::listed_up_to;
@@ -9,6 +8,7 @@ use balsa_mirror::guards::raise_locks_above;
 use balsa_node::backup::BackedUpTopic;
 use balsa_state::catalog::inherits_fences;
 use balsa_state::partition::Guards;
+use balsa_terminal::exit::Failure;
 
 /// The rules by which clients could use the topic `new` who may not use `old`. `earlier` are those in the backup.
 ///

@@ -3,15 +3,15 @@
 //! Otherwise consumers would decode the records with the wrong schema, often without an error.
 
 use crate::copying::{copy_failed, shown};
-use crate::exit::Failure;
-use crate::schema::RegistryClient;
 use balsa_client::{Client, RegistryVerb};
 use balsa_common::telemetry::listed_up_to;
 use balsa_node::backup::{BackedUpTopic, Choice, PartitionReader};
 use balsa_node::recovery::Copier;
+use balsa_records::schema::registry::RegistryClient;
 use balsa_registry::RESERVED_IDS_MAX;
 use balsa_schema::split_record;
 use balsa_server::service::schemas::state::{Change, Fingerprint, Registry, NUMBER_MAX};
+use balsa_terminal::exit::Failure;
 use serde::Deserialize;
 use serde_json::{json, Value};
 use std::collections::{BTreeMap, BTreeSet};

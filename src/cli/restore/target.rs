@@ -4,7 +4,6 @@
 //! run resumes.
 
 use super::topic::Offsets;
-use crate::exit::Failure;
 use balsa_batch::{self as batch, BatchBuilder};
 use balsa_client::Client;
 use balsa_common::ids::{Offset, Term, TimestampMs};
@@ -18,6 +17,7 @@ use balsa_mirror::target;
 use balsa_node::backup::BackedUpTopic;
 use balsa_state::catalog::{check_in_sync_min, Tiering, TopicSettingType, IN_SYNC_MIN};
 use balsa_state::consumers::{AT_LOG_START, NO_OFFSET};
+use balsa_terminal::exit::Failure;
 use bytes::{Bytes, BytesMut};
 
 /// Two restores with the same identity write the same records at the same offsets.

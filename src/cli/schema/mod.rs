@@ -2,17 +2,14 @@
 
 mod source;
 
-use balsa_pipe::schema::registry;
-pub(super) use registry::RegistryClient;
-
-use super::exit::Failure;
-use super::output::{counted, Table};
-use super::Common;
 use balsa_client::RegistryVerb::{Delete, Put, Query, Register};
+use balsa_records::schema::registry::{escaped, RegistryClient, SubjectVersion};
 use balsa_schema::Format;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, Table};
+use balsa_terminal::Common;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use registry::{escaped, SubjectVersion};
 use serde::Deserialize;
 use serde_json::{json, Value};
 use source::SourceArgs;

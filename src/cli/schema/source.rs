@@ -1,8 +1,8 @@
 //! Reads the schema that a user wants to register or check.
 
-use super::registry::{Definition, Reference, RegistryClient};
-use crate::exit::Failure;
+use balsa_records::schema::registry::{Definition, Reference, RegistryClient};
 use balsa_schema::{Format, SCHEMA_BYTES_MAX};
+use balsa_terminal::exit::Failure;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use std::fs::File;

@@ -3,10 +3,10 @@
 use super::Shards;
 use crate::child::leased::{renewed, Ending, Leased};
 use crate::child::{self, Group, Supervised};
-use crate::exit::Failure;
-use crate::fence::{NAME_ENV, TOKEN_ENV};
 use crate::lock::lost;
 use balsa_client::Lease;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::fence::{NAME_ENV, TOKEN_ENV};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;

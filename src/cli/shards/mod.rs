@@ -10,13 +10,14 @@ mod notes;
 
 pub(super) use layout::Shards;
 
-use super::exit::Failure;
+use super::child;
 use super::lock::{interrupted, lost};
 use super::locks::printable;
 use super::observer::{below, Observer};
-use super::output::counted;
-use super::{child, signals, Common};
 use balsa_client::{ClientError, KeyEntry, KeyRange, Keys, Lease};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
+use balsa_terminal::{signals, Common};
 use bytes::Bytes;
 use command::{Cause, Ended, Template, Tenure};
 use layout::key;

@@ -6,11 +6,11 @@ mod clients;
 mod expectations;
 mod faults;
 
-use crate::values::parse_ms;
 use balsa_common::ids::GroupId;
 use balsa_common::moment::duration_text;
 use balsa_common::telemetry::listed;
 use balsa_simulation::core::scenario::Scenario;
+use balsa_terminal::values::parse_ms;
 use clients::{ClientSection, TopicSection};
 use expectations::ExpectSection;
 use faults::FaultSection;

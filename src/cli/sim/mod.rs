@@ -3,9 +3,6 @@
 mod file;
 mod tables;
 
-use super::exit::Failure;
-use super::output::{counted, grouped};
-use super::{bar::Bar, values, Common};
 use balsa_common::telemetry::listed;
 use balsa_simulation::core::scenario::{Scenario, BUILT_IN};
 use balsa_simulation::core::{self, Variant};
@@ -14,6 +11,10 @@ use balsa_simulation::panics;
 use balsa_simulation::run::Request;
 use balsa_simulation::story::Story;
 use balsa_simulation::trace::Detail;
+use balsa_terminal::bar::Bar;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{counted, grouped};
+use balsa_terminal::{values, Common};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::Args;
 use serde_json::json;

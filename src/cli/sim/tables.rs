@@ -1,10 +1,10 @@
 //! Sums up a scenario's run by client and by Raft group, as tables and as JSON.
 
-use crate::output::Table;
 use balsa_common::ids::GroupId;
 use balsa_common::telemetry::listed_up_to;
 use balsa_simulation::core::scenario::{Claim, Client, ClientKind, Kind, Scenario};
 use balsa_simulation::timeline::{milliseconds, percentile, seconds, Outcome, Rejected, Timeline};
+use balsa_terminal::output::Table;
 use serde::Serialize;
 use serde_json::{json, Value};
 

@@ -2,12 +2,12 @@
 
 use super::{done, topic_json, Kept};
 use crate::compaction::CompactionArgs;
-use crate::exit::Failure;
-use crate::moment::duration_text;
-use crate::output::Out;
 use crate::settings::{self, Setting};
-use crate::values;
 use balsa_client::{Client, ClientError, NewTopic, Outcome, Reason, Retention};
+use balsa_common::moment::duration_text;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Out;
+use balsa_terminal::values;
 use clap::Args;
 
 /// How often `--if-not-exists` repeats a request whose response was lost.

@@ -1,11 +1,11 @@
 //! `balsa topic delete`. It never asks, because scripts rely on that, but it reports what the topic contained.
 
 use super::topic_json;
-use crate::exit::Failure;
-use crate::output::{bytes_text, counted, Out};
 use balsa_client::{Client, ClientError, Reason, Topic};
 use balsa_common::wire::TopicSize;
 use balsa_state::catalog::TopicKind;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, counted, Out};
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;

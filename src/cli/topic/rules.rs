@@ -1,13 +1,13 @@
 //! The options for a topic's key index, required fence and retry period, and `balsa topic fences`.
 
-use crate::bar::Bar;
-use crate::exit::Failure;
-use crate::json_record::exact_id;
-use crate::output::Table;
 use crate::settings::Setting;
-use crate::{values, Common};
+use balsa_client::json_record::exact_id;
 use balsa_client::{Client, IndexStatus, Partitioner};
 use balsa_state::catalog::{FORGETS_KEYS, KEY_INDEX, REQUIRED_FENCE, RETRY_PERIOD};
+use balsa_terminal::bar::Bar;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::Table;
+use balsa_terminal::{values, Common};
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;

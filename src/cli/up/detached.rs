@@ -4,9 +4,9 @@
 
 use super::{greeting, start, supervise, Mode};
 use crate::child::code_of;
-use crate::exit::Failure;
 use crate::local::{control, node_dir, ClusterDir, Nodes};
-use crate::{signals, Common};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::{signals, Common};
 use rustix::process::{kill_process, setsid, Pid, Signal};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};

@@ -1,12 +1,13 @@
 //! `balsa up --temporary`: a throwaway cluster for an application's tests. Its standard output is always JSON.
 
 use super::{description, start, supervise, UpArgs, NODES_DEFAULT};
-use crate::credentials::{self, Credentials};
-use crate::exit::Failure;
+use crate::fault;
 use crate::local::temporary::{parent_exit, ReservedPorts, TemporaryDir};
 use crate::local::{check_ports_of_new, ClusterDir, Faults, Nodes};
-use crate::output::{quoted, stderr_is_terminal, Format};
-use crate::{fault, signals, Common};
+use balsa_terminal::credentials::{self, Credentials};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{quoted, stderr_is_terminal, Format};
+use balsa_terminal::{signals, Common};
 use serde_json::{json, Value};
 use std::fs;
 

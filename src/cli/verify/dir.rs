@@ -2,13 +2,13 @@
 //! records.
 
 use super::{clear, name, show};
-use crate::exit::Failure;
-use crate::output::{bytes_text, counted};
-use crate::Common;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::level::Level;
 use balsa_node::verify::{self, StoredDamage, VerifiedDir, VerifyDirError};
 use balsa_state::catalog::Catalog;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, counted};
+use balsa_terminal::Common;
 use serde_json::{json, Value};
 use std::ops::Range;
 use std::path::Path;

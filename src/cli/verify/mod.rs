@@ -2,13 +2,13 @@
 
 mod dir;
 
-use super::exit::Failure;
 use super::moves::numbers;
-use super::output::{bytes_text, clear, counted, show, Format};
-use super::{signals, Common};
 use balsa_client::{Finding, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep};
 use balsa_common::ids::{NodeId, Offset};
 use balsa_common::telemetry::nodes_text;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::{bytes_text, clear, counted, show, Format};
+use balsa_terminal::{signals, Common};
 use clap::Args;
 use serde_json::{json, Value};
 use std::ops::Range;

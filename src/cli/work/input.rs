@@ -4,11 +4,11 @@
 //! binary key is encoded, and a part that is too large is named in `BALSA_OMITTED`. `--json` has no such limits.
 
 use super::WorkArgs;
-use crate::exit::Failure;
-use crate::json_record::{texts, JsonHeader, JsonRecord};
+use balsa_client::json_record::{texts, JsonHeader, JsonRecord};
 use balsa_client::Job;
 use balsa_common::backoff::Backoff;
-use balsa_pipe::schema::{Decoded, Decoder};
+use balsa_records::schema::{Decoded, Decoder};
+use balsa_terminal::exit::Failure;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::Bytes;
 use serde::Serialize;

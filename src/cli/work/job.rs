@@ -6,11 +6,11 @@
 use super::input::{DecodeError, Input, Record};
 use super::process::{self, Process};
 use super::{report, Control, WorkArgs, GRACE, QUIET_OUTAGE};
-use crate::exit::Failure;
 use balsa_client::{Acknowledged, Job};
 use balsa_common::backoff::Backoff;
 use balsa_common::moment::duration_text;
 use balsa_common::wire::acknowledge_request::Action;
+use balsa_terminal::exit::Failure;
 use std::future::pending;
 use std::io;
 use std::process::ExitStatus;

@@ -6,13 +6,13 @@ mod input;
 mod job;
 mod process;
 
-use super::exit::Failure;
-use super::output::counted;
-use super::{signals, values, Common};
 use balsa_client::{Client, NewTopic, Polled, Reason, Topic, Worker};
 use balsa_common::backoff::Backoff;
 use balsa_common::limits::BATCH_BYTES_MAX;
-use balsa_pipe::schema::Decoder;
+use balsa_records::schema::Decoder;
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
+use balsa_terminal::{signals, values, Common};
 use clap::Args;
 use std::ffi::OsString;
 use std::future::Future;

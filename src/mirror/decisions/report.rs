@@ -3,7 +3,7 @@
 use balsa_common::wire::internal::mirror_report::Item;
 use balsa_import::inventory::is_accepted;
 pub(crate) use balsa_import::inventory::{ACLS, OFFSETS, RECORDS, SCHEMAS, TOPICS};
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

@@ -5,7 +5,7 @@ use super::properties::{self, Properties};
 use crate::Result;
 use balsa_common::access::Mechanism;
 use balsa_common::tls::{certificates, Connector, Identity};
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 use std::io::Read;
 use std::path::Path;
 

@@ -9,7 +9,7 @@ use balsa_kafka::apis::{self, Api};
 use balsa_kafka::client_side::Asked;
 use balsa_kafka::codec::Field;
 use balsa_kafka::messages::*;
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::io;

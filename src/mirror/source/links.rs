@@ -4,7 +4,7 @@ use super::connection::{Call, Connection};
 use super::Source;
 use crate::Result;
 use balsa_kafka::codec::Field;
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -5,7 +5,7 @@ use super::{configs_request, Source, DESCRIBE_CONFIGS};
 use crate::Result;
 use balsa_kafka::messages::DescribeConfigsResponse;
 use balsa_kafka::{errors, MAJORITY_RESOURCE};
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 
 impl Source {
     pub(crate) async fn current_server(&self) -> Result<String> {

@@ -22,7 +22,7 @@ use balsa_common::wire::internal::TargetTopic;
 use balsa_import::plan::{other_cluster, Origin, NO_ID};
 use balsa_kafka::messages::*;
 use balsa_kafka::{apis, errors};
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

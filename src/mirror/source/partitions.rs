@@ -5,7 +5,7 @@ use crate::Result;
 use balsa_import::plan::NO_ID;
 use balsa_kafka::apis;
 use balsa_kafka::messages::*;
-use balsa_pipe::exit::Failure;
+use balsa_terminal::exit::Failure;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

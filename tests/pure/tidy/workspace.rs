@@ -9,7 +9,8 @@ use toml::{Table, Value};
 const LAYERS: &[&[&str]] = &[
     &["cli"],
     &["mirror"],
-    &["import", "node", "pipe", "simulation"],
+    &["bench", "records"],
+    &["import", "node", "simulation", "terminal"],
     &["listener"],
     &["grpc", "etcd", "kafka", "http"],
     &["registry"],

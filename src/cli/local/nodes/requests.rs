@@ -1,9 +1,9 @@
 //! Carries out the requests of `balsa fault`, one at a time.
 
 use super::{Node, Nodes, POLL};
-use crate::exit::Failure;
 use crate::local::control::{ControlSocket, NodeFaults, Process, Request, State};
 use crate::local::node_dir;
+use balsa_terminal::exit::Failure;
 use rustix::process::{waitid, Pid, WaitId, WaitIdOptions};
 use std::future::poll_fn;
 use std::task::Poll;

@@ -1,14 +1,14 @@
 //! Reports what a restored topic contains, and how it differs from the old one.
 
 use super::{Copied, Offsets, Restore};
-use crate::exit::Failure;
 use crate::new_cluster::{ending_json, tell_head};
-use crate::output::counted;
-use crate::Common;
 use balsa_common::moment::duration_text;
 use balsa_common::telemetry::listed;
 use balsa_node::backup::BackedUpTopic;
 use balsa_state::catalog::{Cleanup, Tiering};
+use balsa_terminal::exit::Failure;
+use balsa_terminal::output::counted;
+use balsa_terminal::Common;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::ops::Range;

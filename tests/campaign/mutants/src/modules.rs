@@ -30,7 +30,7 @@ const fn settings(name: &'static str, paths: &'static [&'static str], unit_tests
 }
 
 /// A file belongs to the first that has it.
-pub const MODULES: [Module; 32] = [
+pub const MODULES: [Module; 34] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -87,7 +87,9 @@ pub const MODULES: [Module; 32] = [
     Module { name: "client", paths: &["src/client/"], unit_tests: "client::", suites: OF_CLIENTS },
     Module { name: "common", paths: &["src/common/"], unit_tests: "", suites: OF_CLIENTS },
     settings("cli/start", &["src/cli/start.rs", "src/cli/up.rs", "src/cli/local/"], "cli::"),
-    Module { name: "pipe", paths: &["src/pipe/"], unit_tests: "pipe::", suites: &[Unit, Transcripts] },
+    Module { name: "terminal", paths: &["src/terminal/"], unit_tests: "terminal::", suites: &[Unit, Transcripts] },
+    Module { name: "records", paths: &["src/records/"], unit_tests: "records::", suites: &[Unit, Transcripts] },
+    Module { name: "bench", paths: &["src/bench/"], unit_tests: "bench::", suites: &[Unit, Transcripts] },
     Module { name: "cli", paths: &["src/cli/"], unit_tests: "cli::", suites: &[Unit, Transcripts] },
 ];
 

@@ -1,8 +1,0 @@
-//! Encodes and decodes records with the schemas of the registry.
-
-mod decode;
-mod encode;
-pub mod registry;
-
-pub use decode::{Decoded, Decoder};
-pub(super) use encode::{Encoder, EncodingArgs, Writer};
