@@ -51,12 +51,15 @@ pub use balsa_simulation as simulation;
 
 #[doc(hidden)]
 pub use balsa_common as common;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use {
+    balsa_backup as backup, balsa_kafka as kafka, balsa_listener as listener, balsa_node as node,
+    balsa_server as server,
+};
 #[cfg(all(feature = "server", not(madsim)))]
 #[doc(hidden)]
 pub use {balsa_cli as cli, balsa_schema as schema};
 #[cfg(feature = "replicas")]
 #[doc(hidden)]
 pub use {balsa_group as group, balsa_peers as peers, balsa_state as state, balsa_storage as storage};
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use {balsa_kafka as kafka, balsa_listener as listener, balsa_node as node, balsa_server as server};

@@ -1,12 +1,12 @@
 //! `balsa backup`: takes, lists and verifies backups.
 
 use super::backup_location::{backup_folder, StoreArgs};
-use super::copying::{copy_failed, shown, with_bar};
+use balsa_backup::copying::{copy_failed, shown, with_bar};
+use balsa_backup::{Backup, List};
 use balsa_client::{Client, ClientOptions};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
-use balsa_node::backup::{self, Backup, List};
-use balsa_node::recovery::{Copier, RecoveryError};
+use balsa_node::log_copy::{Copier, RecoveryError};
 use balsa_s3::BUFFERED_SEGMENT_BYTES;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{bytes_text, cell, counted, Table};
@@ -162,7 +162,7 @@ async fn take(
     let options = ClientOptions { timeout: common.timeout, attempt_timeout: PIECE_TIMEOUT, ..ClientOptions::default() };
     let (client, began) = (common.client_with(options)?, Instant::now());
     let take = || {
-        let taking = backup::take_with(&client, &copier, folder, verifies);
+        let taking = balsa_backup::take_with(&client, &copier, folder, verifies);
         with_bar(&copier, "copied", estimate_bytes(&client, &copier, folder), taking)
     };
     let mut taken = take().await;
@@ -206,9 +206,9 @@ async fn take(
 
 /// Older backups may go only if a later one can be restored.
 async fn check_newest(copier: &Copier, folder: &Path, cluster: &str) -> Result<(), RecoveryError> {
-    let backups = backup::backups_in(&*copier.disk, folder).await?;
+    let backups = balsa_backup::backups_in(&*copier.disk, folder).await?;
     let Some(newest) = backups.iter().rfind(|backup| backup.cluster == cluster) else { return Ok(()) };
-    backup::check_restorable(copier, newest, &newest.list(&*copier.disk).await?).await
+    balsa_backup::check_restorable(copier, newest, &newest.list(&*copier.disk).await?).await
 }
 
 /// Estimates the size of the next backup: the records that the previous one lacks, at their topic's average size.
@@ -217,7 +217,7 @@ async fn estimate_bytes(client: &Client, copier: &Copier, folder: &Path) -> Opti
     if sizes.is_empty() {
         return None; // the permission for backups does not show the sizes of topics
     }
-    let backups = backup::backups_in(&*copier.disk, folder).await.ok()?;
+    let backups = balsa_backup::backups_in(&*copier.disk, folder).await.ok()?;
     let previous = match backups.iter().rfind(|backup| backup.cluster == status.cluster_id) {
         Some(backup) => backup.list(&*copier.disk).await.ok()?.logs,
         None => Vec::new(),
@@ -259,11 +259,11 @@ async fn thin_out(
     keep: Duration,
 ) -> Result<bool, Failure> {
     let served = client.time_served().await?;
-    let backups = backup::backups_in(&*copier.disk, folder).await.map_err(copy_failed)?;
+    let backups = balsa_backup::backups_in(&*copier.disk, folder).await.map_err(copy_failed)?;
     let times = Vec::from_iter(backups.iter().filter(|it| it.cluster == cluster).map(|it| it.time));
-    let from = backup::window_start(&times, served, keep.as_millis() as u64);
-    let backup::Thinned { backups, files } =
-        backup::thin_out(&*copier.disk, folder, cluster, from).await.map_err(copy_failed)?;
+    let from = balsa_backup::window_start(&times, served, keep.as_millis() as u64);
+    let balsa_backup::Thinned { backups, files } =
+        balsa_backup::thin_out(&*copier.disk, folder, cluster, from).await.map_err(copy_failed)?;
     if backups > 0 {
         eprintln!("removed {} and {}", counted(backups as u64, "older backup"), counted(files as u64, "file"));
     }
@@ -274,7 +274,7 @@ async fn list(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fail
     let (disk, mut lines) = (copier.disk, Vec::new());
     let (mut table, mut damage) =
         (Table::new(&["TAKEN", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "RECORDS FROM", "NAME"]), None);
-    let backups = backup::backups_in(&*disk, folder).await.map_err(copy_failed)?;
+    let backups = balsa_backup::backups_in(&*disk, folder).await.map_err(copy_failed)?;
     for backup in &backups {
         let list = match backup.list(&*disk).await {
             Ok(list) => list,
@@ -291,7 +291,7 @@ async fn list(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fail
         table.row(&[&backup.taken(), &backup.cluster, &count, &records(&list), &size, &from, &backup.time.0]);
     }
     match backups.is_empty() {
-        true => eprintln!("{}", backup::holds_none(folder)),
+        true => eprintln!("{}", balsa_backup::holds_none(folder)),
         false => common.print_list(lines, &table)?,
     }
     damage.map_or(Ok(()), |error| Err(copy_failed(error)))
@@ -299,7 +299,7 @@ async fn list(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fail
 
 async fn verify(common: &Common, copier: Copier, folder: &Path) -> Result<(), Failure> {
     let mut out = common.out();
-    let checked = shown(&copier, "read", backup::check(&copier, folder)).await.map_err(copy_failed)?;
+    let checked = shown(&copier, "read", balsa_backup::check(&copier, folder)).await.map_err(copy_failed)?;
     for one in &checked {
         let (Backup { time, cluster, .. }, name) = (&one.backup, format!("the backup of {}", one.backup.taken()));
         let damage: Vec<String> = one.damage.iter().map(|what| format!("! {name}: {what}")).collect();
@@ -308,7 +308,7 @@ async fn verify(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fa
     }
     out.flush()?;
     match (checked.len(), checked.iter().filter(|one| !one.damage.is_empty()).count()) {
-        (0, _) => Err(Failure::not_found(backup::holds_none(folder))),
+        (0, _) => Err(Failure::not_found(balsa_backup::holds_none(folder))),
         (_, 0) => Ok(()),
         (all, damaged) => {
             Err(Failure::corruption(format!("{damaged} of {} cannot be restored", counted(all as u64, "backup")))
@@ -321,12 +321,12 @@ async fn verify(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fa
 }
 
 /// The logs that hold records.
-fn partitions(list: &List) -> impl Iterator<Item = &backup::ListedLog> {
+fn partitions(list: &List) -> impl Iterator<Item = &balsa_backup::ListedLog> {
     list.logs.iter().filter(|log| log.name.contains('/'))
 }
 
 fn records(list: &List) -> u64 {
-    partitions(list).map(backup::ListedLog::records).sum()
+    partitions(list).map(balsa_backup::ListedLog::records).sum()
 }
 
 /// The log's time at the oldest record.

@@ -1,12 +1,13 @@
 //! Where backups are stored: a local directory, or `s3://bucket/path`.
 
 use super::local::folder;
-use balsa_node::recovery::Copier;
+use balsa_node::log_copy::{Copier, CopySizes};
 use balsa_s3::{self as s3, S3Disk, Settings};
 use balsa_server::archive::Bucket;
 use balsa_terminal::exit::Failure;
 use clap::builder::TypedValueParser;
 use clap::{Args, ValueEnum};
+use rustix::fs::Mode;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -55,13 +56,19 @@ impl StoreArgs {
 
     /// Also returns the bucket, which a writer must unlock.
     pub(super) fn open(&self, location: &Path) -> Result<(Copier, Option<S3Disk>), Failure> {
-        let local = super::copying::copier()?;
+        let local = copier()?;
         let Some(bucket) = s3::bucket_of(location).map_err(Failure::usage)? else { return Ok((local, None)) };
         let may_ask_cloud = self.s3_credentials == Some(CredentialSource::Cloud);
         let settings = Settings::new(bucket, may_ask_cloud, |name| std::env::var(name).ok()).map_err(Failure::usage)?;
         let disk = S3Disk::new(settings, local.disk, notify).map_err(Failure::usage)?;
         Ok((Copier::new(Arc::new(disk.clone()), local.sizes), Some(disk)))
     }
+}
+
+/// From here on only the owner can read the files that this process makes: they hold verifiers of passwords.
+pub(super) fn copier() -> Result<Copier, Failure> {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    Ok(Copier::new(Arc::new(super::disk()?), CopySizes::default()))
 }
 
 /// Prints a line in place of the progress bar.

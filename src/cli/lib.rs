@@ -22,7 +22,6 @@ mod compaction;
 mod completions;
 mod config;
 mod consumers;
-mod copying;
 mod defaults;
 mod down;
 mod fault;

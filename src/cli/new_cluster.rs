@@ -4,15 +4,16 @@
 
 mod deployment;
 
-use super::copying::{copy_failed, with_bar};
 use super::local::{config_file, folder, make_certificates, node_dir, PORT_DEFAULT};
 use super::start::read_config;
+use balsa_backup::copying::{copy_failed, with_bar};
+use balsa_backup::recovery::{self, CreatedCluster, NewNode, SurvivingData};
 use balsa_common::clock::Clock;
 use balsa_common::directories;
 use balsa_common::ids::NodeId;
 use balsa_common::limits::NODES_MAX;
 use balsa_node::config::{ConfigFile, NodeConfig};
-use balsa_node::recovery::{self, Copier, CreatedCluster, NewNode, SurvivingData};
+use balsa_node::log_copy::Copier;
 use balsa_server::tls::TlsMode;
 use balsa_state::catalog::Catalog;
 use balsa_state::loss::{Absent, Ending};

@@ -1,15 +1,16 @@
 //! `balsa recover`: unsafe recovery of a cluster from its surviving nodes, and the data-loss reports. `partition
 //! recover` recovers single partitions.
 
-use super::backup_location::StoreArgs;
-use super::copying::{copier, copy_failed};
+use super::backup_location::{copier, StoreArgs};
 use super::local::folder;
 use super::new_cluster::{tell_endings, NewClusterArgs};
+use balsa_backup::copying::copy_failed;
+use balsa_backup::recovery::Survivors;
 use balsa_client::{Client, PartitionStatus, Reason};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::{NodeId, TimestampMs};
 use balsa_common::wire::Account;
-use balsa_node::recovery::{Copier, Survivors};
+use balsa_node::log_copy::Copier;
 use balsa_state::catalog::TopicKind;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::{signals, Common};

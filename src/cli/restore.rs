@@ -1,18 +1,17 @@
 //! `balsa restore`: creates a new cluster from a backup, or restores one topic into a running cluster.
 
-mod protection;
-mod schemas;
-mod target;
-pub(super) mod topic;
+pub(super) mod report;
+mod topic;
 
 use super::backup_location::{backup_folder, StoreArgs};
-use super::copying::{copy_failed, shown};
 use super::new_cluster::NewClusterArgs;
+use balsa_backup::copying::{copy_failed, shown};
+use balsa_backup::topic_restore::Offsets;
+use balsa_backup::{remnant_of, Choice};
 use balsa_common::clock::Clock;
 use balsa_common::moment;
 use balsa_import::inventory::{parse_accepted, SourceKind};
-use balsa_node::backup::{remnant_of, Choice};
-use balsa_node::recovery::Copier;
+use balsa_node::log_copy::Copier;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::Common;
 use clap::Args;
@@ -111,9 +110,9 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     if let Some(name) = &args.old_name {
         let new = args.new_name.unwrap_or_else(|| format!("{name}-restored"));
         let offsets = match (args.keep_offsets, args.with_groups) {
-            (false, _) => topic::Offsets::Renumbered,
-            (true, false) => topic::Offsets::Kept,
-            (true, true) => topic::Offsets::KeptWithGroups,
+            (false, _) => Offsets::Renumbered,
+            (true, false) => Offsets::Kept,
+            (true, true) => Offsets::KeptWithGroups,
         };
         return Box::pin(topic::run(
             common,

@@ -377,8 +377,8 @@ fn to_initial_member(founder: &Founder) -> Option<InitialMember> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::served::{until, Served, DEADLINE};
-    use crate::tests::stored::genesis;
+    use crate::stub::served::{until, Served, DEADLINE};
+    use crate::stub::stored::genesis;
     use balsa_storage::disk::sim::SimDisk;
     use std::sync::Arc;
 

@@ -2,8 +2,7 @@
 //! undo it, and exits.
 
 use super::identity::DataDir;
-use super::recovery::retired;
-use super::{rollback, NodeError};
+use super::{retired, rollback, NodeError};
 use balsa_peers::Dismissal;
 use balsa_storage::disk::Disk;
 

@@ -187,7 +187,7 @@ async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::served::Served;
+    use crate::stub::served::Served;
     use balsa_common::ids::GroupId;
     use balsa_storage::disk::sim::SimDisk;
     use std::sync::Arc;

@@ -6,30 +6,31 @@
 //! leadership, close client streams, close the listeners, flush the links. After a journal failure the node skips these
 //! steps and exits immediately, because it can no longer make anything durable.
 
-pub mod backup;
 pub mod bootstrap;
 pub mod config;
 mod dismissal;
 mod error;
 pub mod identity;
 pub mod joining;
+pub mod log_copy;
 pub mod marker;
-mod members;
+pub mod members;
 mod older_data;
 mod password_file;
-pub mod recovery;
 mod rejoin;
-mod rollback;
+pub mod retired;
+pub mod rollback;
 mod startup;
+#[cfg(any(test, feature = "test-util"))]
+pub mod stub;
 mod tasks;
 mod tombstones;
-#[cfg(not(madsim))]
-pub mod verify;
 mod warnings;
 mod world;
 
 pub use error::NodeError;
 pub use password_file::read_password;
+pub use tasks::first_base;
 pub use world::{Sizes, World};
 
 use balsa_common::ids::Revision;
@@ -43,7 +44,6 @@ use balsa_storage::disk::Disk;
 use balsa_storage::journal::JournalHandle;
 use config::NodeConfig;
 use futures::future::BoxFuture;
-use recovery::retired;
 use rollback::SequencesFile;
 use slog::{info, warn, Logger};
 use startup::start;

@@ -45,7 +45,7 @@ pub(crate) fn registration(config: &NodeConfig, id: NodeId, incarnation: Incarna
 }
 
 /// The command that creates the cluster at this feature level.
-pub(crate) fn bootstrap(genesis: &Genesis, level: Level) -> Bootstrap {
+pub fn bootstrap(genesis: &Genesis, level: Level) -> Bootstrap {
     let program = Program { version: VERSION, written: level, known: level };
     let founders = genesis.founders.iter().map(|(id, node)| NodeRegistration {
         id: *id,

@@ -70,7 +70,7 @@ pub(super) async fn mark(disk: &dyn Disk, journal: &Path, reason: &str) -> io::R
 ///
 /// # Errors
 /// If its folder is there, and can't be listed.
-pub(super) async fn reason(disk: &dyn Disk, journal: &Path) -> Result<Option<String>, JournalError> {
+pub async fn reason(disk: &dyn Disk, journal: &Path) -> Result<Option<String>, JournalError> {
     let path = journal.join(ROLLED_BACK);
     match disk.list(journal).await {
         Ok(names) if names.contains(&path) => {

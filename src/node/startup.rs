@@ -4,14 +4,14 @@ use crate::bootstrap::{found, introduction, BootstrapError};
 use crate::config::NodeConfig;
 use crate::identity::{DataDir, Genesis};
 use crate::joining::{join, JoinError, JoinOptions};
+use crate::log_copy::{Copier, CopySizes};
 use crate::members::{bootstrap, bootstrap_options, founders, registration};
-use crate::recovery::{Copier, CopySizes};
 use crate::rollback::SequencesFile;
 use crate::tasks::{
-    enforce_from_start, first_base, BackgroundTasks, Leftovers, PartitionRecoverer, PartitionRecoveries, Reconciler,
+    enforce_from_start, BackgroundTasks, Leftovers, PartitionRecoverer, PartitionRecoveries, Reconciler,
 };
 use crate::warnings::warn_about_settings;
-use crate::{dismissal, marker, older_data, rejoin, rollback, tombstones, Node, NodeError, World, VERSION};
+use crate::{dismissal, first_base, marker, older_data, rejoin, rollback, tombstones, Node, NodeError, World, VERSION};
 use balsa_common::ids::{GroupId, Incarnation, ReplicaId, Revision};
 use balsa_common::limits::{BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, NODES_MAX, SCRUB_ROUND_MS, SCRUB_SECOND_BYTES};
 use balsa_common::metrics::Metrics;

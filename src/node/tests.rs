@@ -1,16 +1,15 @@
 //! Each setting of a node reaches the part that it is for.
 
 mod places;
-pub(super) mod served;
 mod starts;
-pub(super) mod stored;
 
 use super::*;
 use crate::bootstrap::{BootstrapError, BootstrapOptions};
-use crate::joining::JoinError;
+use crate::joining::{JoinError, JoinOptions};
 use crate::members::{bootstrap, bootstrap_options, founders, registration};
 use crate::startup::{listener_options, open_journal, Starting};
-use crate::tasks::first_base;
+use crate::stub::served::Served;
+use crate::stub::stored::{self, genesis};
 use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId};
 use balsa_common::level::Level;
@@ -29,7 +28,23 @@ use rand::rngs::StdRng;
 use rand::SeedableRng;
 use std::collections::BTreeSet;
 use std::path::Path;
-use stored::genesis;
+
+impl Served {
+    /// How a directory asks this cluster for a place.
+    pub(crate) fn join_options(&self) -> JoinOptions {
+        JoinOptions {
+            servers: vec![self.address.clone()],
+            tls: Tls::default(),
+            client_address: self.address.clone(),
+            peer_address: self.peer_server.local_address().to_string(),
+            version: VERSION,
+            level: Level::NEWEST,
+            floor: Level::FLOOR,
+            seed: 1,
+            fresh: Incarnation([9; 16]),
+        }
+    }
+}
 
 /// Node 2 of two, with these lines at the top of its file.
 fn config(lines: &str) -> NodeConfig {

@@ -1,10 +1,10 @@
 //! What a backup makes of the folder that it finds: of earlier lists, of a run that broke off, and of another writer.
 
 use crate::faults::{append_large, serving_alone, TOPIC};
+use balsa::backup::{backups_in, check, take, List, ListedLog};
 use balsa::client::Client;
 use balsa::ids::Offset;
-use balsa::node::backup::{backups_in, check, take, List, ListedLog};
-use balsa::node::recovery::{Copier, CopySizes, RecoveryError};
+use balsa::node::log_copy::{Copier, CopySizes, RecoveryError};
 use balsa::storage::disk::sim::{SimDisk, Survival};
 use balsa::storage::disk::Disk;
 use std::future::{poll_fn, Future};

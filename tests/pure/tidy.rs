@@ -110,6 +110,8 @@ const OUTSIDE: &[&str] = &[
     "src/common/resolver.rs",
     "src/cli",
     "src/mirror",
+    "src/backup/copying.rs",
+    "src/backup/topic_restore",
     "src/bench",
     "src/records",
     "src/terminal",
@@ -123,7 +125,8 @@ const OUTSIDE: &[&str] = &[
 ];
 
 /// Where `eprint!` and `eprintln!` are those of `src/terminal/stderr.rs`.
-const HAS_PRINT_MACROS: &[&str] = &["src/bench/", "src/cli/", "src/mirror/", "src/records/", "src/terminal/"];
+const HAS_PRINT_MACROS: &[&str] =
+    &["src/backup/topic_restore/", "src/bench/", "src/cli/", "src/mirror/", "src/records/", "src/terminal/"];
 
 /// Where wall-clock time or unseeded randomness may be asked for at all.
 const CLOCK_SOURCES: &[&str] = &["src/common/clock.rs"];

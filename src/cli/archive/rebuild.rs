@@ -1,12 +1,13 @@
 //! `balsa archive rebuild`: lists the topics in a bucket, or copies one from there into a running cluster.
 
-use crate::backup_location::StoreArgs;
-use crate::copying::{copier, copy_failed};
-use crate::restore::topic::{machine_warning, Destination, Offsets};
+use crate::backup_location::{copier, StoreArgs};
+use crate::restore::report::report;
+use balsa_backup::copying::copy_failed;
+use balsa_backup::topic_restore::{machine_warning, Destination, Offsets};
+use balsa_backup::ArchivedTopic;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_import::inventory::{parse_accepted, SourceKind};
-use balsa_node::backup::ArchivedTopic;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{bytes_text, cell, Table};
 use balsa_terminal::Common;
@@ -84,8 +85,8 @@ pub(super) async fn run(common: &Common, args: RebuildArgs) -> Result<(), Failur
         );
     }
     doubts.push("schemas, consumer groups and keys are not in the archive; restore them from a backup".to_owned());
-    let filled = Box::pin(destination.fill(common, &copier()?, &source, doubts, "the same arguments")).await;
-    filled.map_err(|failure| failure.advised_if_corruption("--force skips damaged objects"))
+    let filled = Box::pin(destination.fill(&copier()?, &source, doubts, "the same arguments")).await;
+    report(common, filled.map_err(|failure| failure.advised_if_corruption("--force skips damaged objects"))?)
 }
 
 fn list(common: &Common, mut topics: Vec<ArchivedTopic>) -> Result<(), Failure> {

@@ -1,11 +1,11 @@
 //! `balsa verify --archive` and `balsa archive repair`: the leaders read every object, and this command rebuilds damaged ones.
 
 use crate::backup_location::StoreArgs;
-use crate::copying::copy_failed;
+use balsa_backup::copying::copy_failed;
+use balsa_backup::rebuild_object;
 use balsa_client::Client;
 use balsa_common::wire::internal::VerifiedObject;
-use balsa_node::backup::rebuild_object;
-use balsa_node::recovery::Copier;
+use balsa_node::log_copy::Copier;
 use balsa_server::archive::Bucket;
 use balsa_state::partition::Row;
 use balsa_terminal::exit::Failure;

@@ -2,9 +2,9 @@
 //! records.
 
 use super::{clear, name, show};
+use balsa_backup::verify::{self, StoredDamage, VerifiedDir, VerifyDirError};
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::level::Level;
-use balsa_node::verify::{self, StoredDamage, VerifiedDir, VerifyDirError};
 use balsa_state::catalog::Catalog;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{bytes_text, counted};

@@ -188,7 +188,7 @@ impl DataDir {
 
     /// Where the journal is, or will be.
     #[must_use]
-    pub(crate) fn journal_path(&self) -> PathBuf {
+    pub fn journal_path(&self) -> PathBuf {
         journal::dir_of(&self.path, self.identity.life)
     }
 
@@ -335,7 +335,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Disk errors.
-    pub(crate) async fn start_new_incarnation(&mut self, fresh: Incarnation) -> Result<(), IdentityError> {
+    pub async fn start_new_incarnation(&mut self, fresh: Incarnation) -> Result<(), IdentityError> {
         let life_before = self.identity.life.saturating_sub(1);
         let changed = NodeIdentity {
             incarnation: fresh,
@@ -456,7 +456,7 @@ pub async fn place_of(disk: &dyn Disk, dir: &Path, known: Level) -> Result<(Node
 
 /// Gives an initial member's identity to a directory whose journal and segments were written by a restore or a
 /// recovery.
-pub(super) async fn write_founder(
+pub async fn write_founder(
     disk: &dyn Disk,
     dir: &Path,
     (node, genesis): (NodeId, Genesis),

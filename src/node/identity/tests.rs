@@ -1,7 +1,7 @@
 //! What a directory remembers of its lives, its level and its place. `tests/in_process/bootstrap.rs` has its first start.
 
 use super::*;
-use crate::tests::stored::genesis;
+use crate::stub::stored::genesis;
 use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 
 const JOINED: Joined = Joined { revision: Revision(712), replica: ReplicaId(5) };

@@ -17,10 +17,12 @@ mod retention;
 mod timestamp_types;
 mod transactions;
 
+pub use reconciler::first_base;
+
 pub(super) use leftovers::Leftovers;
 pub(super) use nodes_tls::enforce_from_start;
 pub(super) use partition_recovery::{PartitionRecoverer, PartitionRecoveries};
-pub(super) use reconciler::{first_base, Reconciler};
+pub(super) use reconciler::Reconciler;
 
 use archive::Archiver;
 use balsa_common::clock::Clock;

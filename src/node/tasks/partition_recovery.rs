@@ -7,10 +7,10 @@
 //! the old replica is kept until the new group's leader has reported. The other replicas are added later, as for any
 //! under-replicated partition.
 
-use super::first_base;
-use crate::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
-use crate::recovery::state::for_new_history;
-use crate::recovery::{Copier, StoredLog, StoredState};
+use crate::first_base;
+use crate::log_copy::copy::{HandedOver, Handover, Layout, LogCopy};
+use crate::log_copy::state::for_new_history;
+use crate::log_copy::{Copier, StoredLog, StoredState};
 use balsa_common::background;
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};

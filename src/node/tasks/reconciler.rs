@@ -115,7 +115,7 @@ impl Progress {
 }
 
 /// The base from which the initial replicas of a group start.
-pub(crate) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
+pub fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
     Base {
         index: LogIndex(FIRST),
         term: Term(FIRST),

@@ -1,9 +1,9 @@
 //! How a directory asks for a place, keeps it, and hears that it has lost it.
 
-use super::served::{until, Served, DEADLINE};
 use super::*;
 use crate::bootstrap::introduction;
 use crate::joining::{join, JoinOptions};
+use crate::stub::served::{until, Served, DEADLINE};
 use balsa_peers::{introduce, Introduction};
 use balsa_server::stub::{registration, replica, ME};
 use balsa_state::catalog::{CatalogCommand, NodeRegistration};

@@ -1,10 +1,10 @@
 //! Whole nodes on simulated disks: what a start refuses and warns of, what it makes of a journal that can't be read, what
 //! a cluster answers to a directory that asks for a place, and what a stop leaves.
 
-use super::served::{until, Served, DEADLINE};
 use super::*;
 use crate::joining::{join, JoinOptions};
 use crate::startup::{host_catalog, open_tls};
+use crate::stub::served::{until, Served, DEADLINE};
 use balsa_client::{Client, ClientOptions};
 use balsa_common::access::AccessChange;
 use balsa_common::dial;

@@ -8,6 +8,7 @@ use toml::{Table, Value};
 /// The crates below `src/` and in `simulation/`, from the top. Each may depend only on those in later rows.
 const LAYERS: &[&[&str]] = &[
     &["cli"],
+    &["backup"],
     &["mirror"],
     &["bench", "records"],
     &["import", "node", "simulation", "terminal"],

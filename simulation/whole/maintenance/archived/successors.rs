@@ -6,10 +6,11 @@ use super::{connect, evicted, retry, tiers_when, trim, Model, SimStore, LOCATION
 use crate::rule::{self, Rule};
 use crate::whole::machine::{client_address, peer_address, DATA_DIR};
 use crate::whole::recovery::carry;
+use balsa::backup::recovery::{found, NewNode, SurvivingData, Survivors};
+use balsa::backup::{remnant_of, take, Choice};
 use balsa::ids::{GroupId, NodeId, Offset, TimestampMs};
-use balsa::node::backup::{remnant_of, take, Choice};
 use balsa::node::config::NodeAddresses;
-use balsa::node::recovery::{found, Copier, CopySizes, NewNode, RecoveryError, SurvivingData, Survivors};
+use balsa::node::log_copy::{Copier, CopySizes, RecoveryError};
 use balsa::server::archive::Bucket;
 use balsa::storage::disk::sim::SimDisk;
 use balsa::storage::disk::Disk;

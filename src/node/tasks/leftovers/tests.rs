@@ -1,8 +1,8 @@
 //! Which files that replicas left are kept, who goes on with them, and when they go.
 
 use super::*;
-use crate::recovery::copy::Layout;
-use crate::tests::stored::{segment, Log};
+use crate::log_copy::copy::Layout;
+use crate::stub::stored::{segment, Log};
 use balsa_common::ids::LogIndex;
 use balsa_common::level::Level;
 use balsa_common::telemetry::silent_logger;

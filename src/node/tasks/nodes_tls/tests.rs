@@ -1,8 +1,8 @@
 //! A node takes others by TLS alone once they all speak it, and the catalog never says more of that than holds.
 
 use super::*;
-use crate::tests::served::until;
-use crate::tests::stored::genesis;
+use crate::stub::served::until;
+use crate::stub::stored::genesis;
 use balsa_common::access::{AccessChange, ROOT};
 use balsa_common::level::Level;
 use balsa_server::stub::{at_once, registration, settle, StubNode, ME};

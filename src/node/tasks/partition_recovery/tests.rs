@@ -1,8 +1,8 @@
 //! What the group begins with that takes the place of a lost one, and what has to be done before it serves.
 
 use super::*;
-use crate::tests::served::until;
-use crate::tests::stored::{copier, Log, Logs, CONSUMERS, KEYS, ORDERS};
+use crate::stub::served::until;
+use crate::stub::stored::{copier, Log, Logs, CONSUMERS, KEYS, ORDERS};
 use balsa_common::ids::{Incarnation, LogIndex, Offset, ProducerId, Term, TopicId};
 use balsa_common::level::Level;
 use balsa_group::driver::stub::CopyRequest;

@@ -1,7 +1,7 @@
 //! Which replicas a node hosts, drops and sets aside as the catalog changes, and what it tells the catalog.
 
 use super::*;
-use crate::recovery::{Copier, CopySizes};
+use crate::log_copy::{Copier, CopySizes};
 use crate::tasks::PartitionRecoverer;
 use balsa_server::stub::{at_once, genesis, registration, replica, settle, StubNode, ME};
 use balsa_state::catalog::{Members, RecoveryCommand};

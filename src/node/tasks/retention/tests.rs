@@ -1,8 +1,8 @@
 //! Which records go by their age and by their size, by whose clock and under which settings.
 
 use super::*;
-use crate::recovery::copy::Layout;
-use crate::tests::stored::{one_record, Log};
+use crate::log_copy::copy::Layout;
+use crate::stub::stored::{one_record, Log};
 use balsa_common::ids::{GroupId, TimestampMs};
 use balsa_common::level::Level;
 use balsa_group::driver::DriverRequest;

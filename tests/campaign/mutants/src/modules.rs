@@ -30,7 +30,7 @@ const fn settings(name: &'static str, paths: &'static [&'static str], unit_tests
 }
 
 /// A file belongs to the first that has it.
-pub const MODULES: [Module; 34] = [
+pub const MODULES: [Module; 35] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -82,6 +82,7 @@ pub const MODULES: [Module; 34] = [
     outer("server/other", &["src/server/", "src/registry/", "src/grpc/", "src/http/", "src/listener/"], ""),
     settings("node/config", &["src/node/config"], "node::config::"),
     outer("node", &["src/node/"], "node::"),
+    outer("backup", &["src/backup/"], "backup::"),
     outer("machine", &["src/client/machine/"], "client::machine::"),
     outer("peers", &["src/peers/"], "peers::"),
     Module { name: "client", paths: &["src/client/"], unit_tests: "client::", suites: OF_CLIENTS },
