@@ -50,7 +50,7 @@ pub use balsa_simulation as simulation;
 // The internal crates, for the tests and the simulator. `docs/architecture.md` describes them.
 
 #[doc(hidden)]
-pub use balsa_common as common;
+pub use {balsa_access as access, balsa_common as common, balsa_net as net};
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use {

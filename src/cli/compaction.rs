@@ -4,7 +4,7 @@
 
 use balsa_client::{Client, ClientError, CompactionSettings, CompactionStatus, Topic};
 use balsa_common::ids::TimestampMs;
-use balsa_common::moment::{duration_text, moment_text};
+use balsa_notation::moment::{duration_text, moment_text};
 use balsa_terminal::bar::Bar;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{bytes_text, cell, counted, Out, Table};

@@ -1,7 +1,7 @@
 //! `balsa topic defaults`: the cluster-wide defaults for new topics, and the leader zones.
 
 use balsa_client::{Client, TopicDefaults};
-use balsa_common::moment::duration_text;
+use balsa_notation::moment::duration_text;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{cell, Table};
 use balsa_terminal::{values, Common};

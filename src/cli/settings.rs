@@ -1,7 +1,7 @@
 //! Parses and prints the settings of topics and groups, under Kafka's names.
 
 use balsa_common::limits::BATCH_BYTES_MAX;
-use balsa_common::units::plain_setting;
+use balsa_notation::units::plain_setting;
 use balsa_state::catalog::{why_ignored, BATCH_LIMIT_NOTE};
 use balsa_terminal::exit::Failure;
 use serde_json::{json, Value};

@@ -1,7 +1,7 @@
 //! `balsa transaction`: shows transactions, and aborts one that holds readers back.
 
 use balsa_client::{Client, TransactionStatus};
-use balsa_common::moment::duration_text;
+use balsa_notation::moment::duration_text;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{cell, Format, Table};
 use balsa_terminal::Common;

@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
-use balsa_common::access::{AccessChange, Refusals};
+use balsa_access::{AccessChange, Refusals};
 use balsa_common::wire::{self, access_client::AccessClient};
 
 fn access(channel: Channel) -> AccessClient<Channel> {

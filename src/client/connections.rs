@@ -13,7 +13,7 @@ use super::identity::KnownCluster;
 pub use super::identity::{ANY_CLUSTER, CLUSTER_HEADER, NO_CLUSTER};
 use super::{Leader, Topic};
 use balsa_common::ids::Term;
-use balsa_common::tls::Connector;
+use balsa_net::tls::Connector;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -5,8 +5,8 @@
 //! process. The client sends it no request, so the operation did not happen.
 
 use super::error::innermost_of;
-use balsa_common::dial::{Dialer, Stream};
-use balsa_common::tls::{why_broken, Connector};
+use balsa_net::dial::{Dialer, Stream};
+use balsa_net::tls::{why_broken, Connector};
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use std::io::{self, IoSlice};
@@ -149,7 +149,7 @@ mod tests {
     #[cfg(feature = "server")]
     #[tokio::test]
     async fn a_server_that_refuses_the_clients_certificate_is_heard_to_say_why() {
-        use balsa_common::tls::{authority, certificate, certificates, provider, Holder, Identity, Span};
+        use balsa_net::tls::{authority, certificate, certificates, provider, Holder, Identity, Span};
         let span = Span { from: 0, until: 4_000_000_000 };
         let [ours, foreign] = ["ours", "foreign"].map(|name| authority(name, span).unwrap());
         let hosts = ["127.0.0.1".to_owned()];

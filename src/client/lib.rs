@@ -112,12 +112,12 @@ pub use verify::{
 use balsa_batch as batch;
 use balsa_common::ids::{Digest, Offset, Term, TimestampMs};
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
-use balsa_common::tls::Connector;
 use balsa_common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
 use balsa_common::wire::{
     AppendRequest, CloseSessionRequest, Fence, OffsetForTimeRequest, OpenSessionRequest, StatusRequest, StatusResponse,
     TransferLeaderRequest, TrimRequest,
 };
+use balsa_net::tls::Connector;
 use bytes::Bytes;
 use calls::Repeat;
 use channel::Channel;

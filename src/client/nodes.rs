@@ -6,8 +6,8 @@ use super::channel::Channel;
 use super::{Client, ClientError, NodeState, Outcome, Repeat, STATUS_BYTES_MAX};
 use balsa_common::ids::{Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::Level;
-use balsa_common::tls::TlsMode;
 use balsa_common::wire::{self, nodes_client::NodesClient};
+use balsa_net::tls::TlsMode;
 use bytes::Bytes;
 
 /// What is to become of a node.

@@ -1,7 +1,7 @@
 //! The client's TLS settings: trusted CAs and its own credentials.
 
 use super::channel::Authorization;
-use balsa_common::tls::{certificates, Connector, Identity, Unfit};
+use balsa_net::tls::{certificates, Connector, Identity, Unfit};
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::{Arc, Mutex, PoisonError};
 

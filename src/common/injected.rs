@@ -1,4 +1,4 @@
-//! The faults that `balsa fault` injects into a node's disk and responses. `isolation` has those of its links.
+//! The faults that `balsa fault` injects into a node's disk and responses. `net::isolation` has those of its links.
 //!
 //! Only a child of `balsa up` sets them: no request or setting leads here.
 

@@ -1,9 +1,7 @@
-//! The small parts that stand on the system: the clock, the threads aside, what the process uses, and connections.
+//! The small parts that stand on the system: the clock, the threads aside, and what the process uses.
 
 use super::clock::{Clock, Moment};
-use super::dial::{self, Channels};
 use super::random::Random;
-use tonic::transport::Endpoint;
 
 #[test]
 fn a_skew_moves_all_clones_of_one_clock_and_never_before_1970() {
@@ -70,16 +68,6 @@ fn a_seed_gives_the_numbers_of_splitmix() {
     let mut random = Random::new(1_234_567);
     let expected = [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423];
     assert_eq!([(); 3].map(|()| random.draw()), expected);
-}
-
-#[tokio::test]
-async fn each_address_has_one_channel_which_clones_share_and_a_failure_is_not_kept() {
-    let channels = Channels::default();
-    let unused = || Ok::<_, ()>(dial::channel(&Endpoint::from_static("http://unused.invalid"), None));
-    let has = |address: &str| channels.clone().to(&address.into(), || Err(())).is_ok();
-    assert!(!has("a:1"));
-    channels.to(&"a:1".into(), unused).unwrap();
-    assert_eq!(["a:1", "a:2"].map(has), [true, false]);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use super::errors::{to_status, EtcdError, ROLE_NOT_FOUND, USER_EMPTY, USER_NOT_FOUND};
 use super::{header_of, EtcdService};
-use balsa_common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
+use balsa_access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
 use balsa_common::wire::etcd::authpb::{self, permission::Type};
 use balsa_common::wire::etcd::etcdserverpb::{auth_server::Auth, *};
 use balsa_server::rpc::Reply;

@@ -2,7 +2,7 @@
 
 use super::errors::{is_lease_not_found, to_status, LEASE_TOO_LONG, STOPPED};
 use super::{header, respond, EtcdService};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::limits::KEYS_INLINE_VISITS_MAX;
 use balsa_common::wire::etcd::etcdserverpb::{
     lease_server::Lease, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,

@@ -2,7 +2,7 @@
 
 use super::errors::{to_status, BAD_TRANSFEREE, NOT_LEADER, NO_LEADER};
 use super::{header, header_of, EtcdService, VERSION};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::wire::etcd::etcdserverpb::{
     maintenance_client::MaintenanceClient, maintenance_server::Maintenance, AlarmMember, AlarmRequest, AlarmResponse,

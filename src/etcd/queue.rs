@@ -7,7 +7,7 @@ use super::errors::{is_lease_not_found, to_status, EtcdError, LEASE_NOT_FOUND, N
 use super::feed::Subscription;
 use super::kv::only_if;
 use super::watch::LEADERLESS;
-use balsa_common::access::{behind, Operation};
+use balsa_access::{behind, Operation};
 use balsa_common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
     range_request::{SortOrder, SortTarget},

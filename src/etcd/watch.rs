@@ -17,7 +17,7 @@ use super::errors::{to_status, COMPACTED, NO_LEADER, STALLED, STOPPED};
 use super::feed::{Feed, News, Subscription};
 use super::outlet::STALL_MAX;
 use super::{header, EtcdService};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_INLINE_VISITS_MAX, REQUEST_BYTES_MAX};
 use balsa_common::wire::etcd::etcdserverpb::{
     watch_create_request::FilterType, watch_request::RequestUnion, watch_server::Watch, ResponseHeader,

@@ -1,7 +1,7 @@
 //! The service for users, roles and permissions.
 
 use super::GrpcService;
-use balsa_common::access::{AccessChange, Kind};
+use balsa_access::{AccessChange, Kind};
 use balsa_common::ids::Revision;
 use balsa_common::wire;
 use balsa_server::rpc::Reply;

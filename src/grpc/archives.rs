@@ -1,7 +1,7 @@
 //! The service behind `balsa archive` and `balsa verify --archive`.
 
 use super::GrpcService;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{LogIndex, NodeId};
 use balsa_common::wire::internal::{self as wire, archives_client::ArchivesClient, change_archive_request::Change};
 use balsa_server::hop::is_passed_on;

@@ -1,8 +1,8 @@
 //! The service for the cluster itself: status, the watch of catalog and leaders, and the transfer of a leader.
 
 use super::{encode, GrpcService};
+use balsa_access::Operation;
 use balsa_client::{CatalogChange, NodeStatus, PartitionStatus};
-use balsa_common::access::Operation;
 use balsa_common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision, TimestampMs};
 use balsa_common::telemetry::chain;
 use balsa_common::wire::{self, cluster_client::ClusterClient};

@@ -1,7 +1,7 @@
 //! The service for consumer groups. Other nodes forward requests to the coordinator, at most once.
 
 use super::{encode, GrpcService};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::Offset;
 use balsa_common::wire::{self, consumers_client::ConsumersClient};
 use balsa_server::hop::{is_passed_on, Hop, LISTING_BYTES_MAX};

@@ -8,7 +8,7 @@
 
 use super::records::plain_record;
 use super::GrpcService;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_common::wire::internal::{
     dead_letters_server::DeadLetters, DiscardRequest, DiscardResponse, LetterRange, RequeueRequest, RequeueResponse,

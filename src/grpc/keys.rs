@@ -2,7 +2,7 @@
 
 use super::records::{plain_record, record_to_wire};
 use super::{encode, GrpcService};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::Offset;
 use balsa_common::wire::append_to_key_request::Condition;
 use balsa_common::wire::{self, internal};

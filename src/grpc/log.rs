@@ -1,9 +1,9 @@
 //! The service for record batches.
 
 use super::{encode, GrpcService};
+use balsa_access::{Kind, Operation};
 use balsa_client::connections::{FREE_SPACE_HEADER, PURGE_HEADER};
 use balsa_client::{Bookmark, ReadFrom};
-use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::limits::{READ_RESPONSE_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
 use balsa_common::wire::{self, log_client::LogClient};

@@ -1,11 +1,11 @@
 //! The service for cluster membership and replica placement.
 
 use super::GrpcService;
+use balsa_access::Operation;
 use balsa_client::{JoinRequest, Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
-use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Incarnation, NodeId};
-use balsa_common::tls::TlsMode;
 use balsa_common::wire;
+use balsa_net::tls::TlsMode;
 use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, ServiceError};
 use tonic::{Request, Response};

@@ -1,7 +1,7 @@
 //! The service for producer sessions.
 
 use super::GrpcService;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::ProducerId;
 use balsa_common::wire;
 use balsa_server::rpc::Reply;

@@ -5,8 +5,8 @@
 
 use super::records::record_to_wire;
 use super::GrpcService;
+use balsa_access::Operation;
 use balsa_batch as batch;
-use balsa_common::access::Operation;
 use balsa_common::ids::Offset;
 use balsa_common::limits::{
     PLAIN_READ_WAIT_MS_MAX, QUEUE_RECORDS_MAX, READ_RESPONSE_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX,

@@ -1,9 +1,9 @@
 //! The service for plain records.
 
 use super::{encode, GrpcService};
+use balsa_access::Operation;
 use balsa_batch::Record;
 use balsa_client::{Bookmark, ReadFrom};
-use balsa_common::access::Operation;
 use balsa_common::ids::{Offset, ProducerId, TimestampMs};
 use balsa_common::limits::{READ_RESPONSE_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
 use balsa_common::wire::{self, records_client::RecordsClient};

@@ -10,7 +10,7 @@ impl Tokens for GrpcService {
         Ok(Response::new(match self.service.access().explain_jwt(&request.get_ref().token).await? {
             Err(why) => CheckTokenResponse { refusal: why.to_string(), ..Default::default() },
             Ok((mut token, own)) => CheckTokenResponse {
-                are_groups_unknown: token.groups.remove(balsa_common::access::UNKNOWN_GROUPS),
+                are_groups_unknown: token.groups.remove(balsa_access::UNKNOWN_GROUPS),
                 refusal: String::new(),
                 user: token.user.to_string(),
                 groups: token.groups.into_iter().collect(),

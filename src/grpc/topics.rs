@@ -1,8 +1,8 @@
 //! The service for topics.
 
 use super::{encode, GrpcService};
+use balsa_access::Operation;
 use balsa_client::{NewTopic, Topic};
-use balsa_common::access::Operation;
 use balsa_common::ids::GroupId;
 use balsa_common::wire::compaction_status::{FinishedPass, Pass};
 use balsa_common::wire::{self, topics_client::TopicsClient};

@@ -1,7 +1,7 @@
 //! The service for transactions. Other nodes forward all requests but `AddBatch` to the coordinator, at most once.
 
 use super::{encode, GrpcService};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::{Offset, ProducerId};
 use balsa_common::results::{Rejection, TransactionRejection};
 use balsa_common::wire::{self, transactions_client::TransactionsClient};

@@ -10,7 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Extension, Router};
-use balsa_common::access::Kind;
+use balsa_access::Kind;
 use balsa_server::rpc::transport::Routes;
 use balsa_server::service::table::{judged, open};
 use std::sync::atomic::Ordering;

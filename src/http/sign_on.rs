@@ -6,7 +6,7 @@ use axum::http::header::{AUTHORIZATION, CACHE_CONTROL};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::IntoResponse;
-use balsa_common::access::{Issuer, Published};
+use balsa_access::{Issuer, Published};
 use balsa_server::rpc::errors::http_status;
 use serde_json::json;
 use std::sync::Arc;

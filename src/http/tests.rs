@@ -6,7 +6,7 @@ mod records;
 use super::table::{self, Format};
 use super::*;
 use axum::response::Response;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::level::Level;
 use balsa_common::metrics::{Cause, Failure, KeyOperation};

@@ -5,7 +5,7 @@ use super::connection::Header;
 use super::errors::{to_fields, to_refusal, Refusal, INVALID_REQUEST};
 use super::messages::*;
 use super::Handlers;
-use balsa_common::access::{AccessChange, Kind, Names, Operation, Permission, Right};
+use balsa_access::{AccessChange, Kind, Names, Operation, Permission, Right};
 use balsa_state::access::{check_topics, Access};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::connection::Header;
 use super::errors::{code_of, UNSUPPORTED_VERSION};
 use super::messages::*;
 use super::Handlers;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_server::service::ServiceError;
 
 const TOPIC: i8 = 2;

@@ -7,7 +7,7 @@ use super::errors::{self, to_fields, to_refusal, to_refusal_of_topic, Refusal};
 use super::messages::*;
 use super::node_configs::broker_name;
 use super::Handlers;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, KEPT_SETTINGS_BYTES_MAX};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{

@@ -23,7 +23,7 @@ use super::renewal::Renewal;
 use super::retries::{FirstBatches, Retries};
 use super::stuck_offsets::AwaitedOffsets;
 use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
-use balsa_common::access::Kind;
+use balsa_access::Kind;
 use balsa_common::ids::{GroupId, Term};
 use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use balsa_common::watch;

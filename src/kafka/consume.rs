@@ -6,7 +6,7 @@ use super::errors::{self, code_of, code_of_read, NONE, UNKNOWN_TOPIC_OR_PARTITIO
 use super::leader_epochs::{to_epoch, to_term};
 use super::messages::*;
 use super::{number, offset, Handlers};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{Offset, Term, TimestampMs};
 use balsa_common::results::Rejection;
 use balsa_server::service::{

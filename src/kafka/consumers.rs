@@ -7,7 +7,7 @@ use super::messages::*;
 use super::subscribers::state_name;
 use super::topic_ref::OFFSETS_BY_ID;
 use super::Handlers;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_server::service::consumers::{
     topics_read, Claim, Committed, GroupDescription, GroupError, JoinRequest, Joined, PartitionOffset,

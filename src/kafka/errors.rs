@@ -3,8 +3,8 @@
 //! Clients retry some codes automatically and fail on others. A transient error that did not happen maps to a retriable
 //! code. An error that may have happened maps to a timeout, which only idempotent producers can retry safely.
 
+use balsa_access::Kind;
 use balsa_batch::{BatchError, PackedError};
-use balsa_common::access::Kind;
 use balsa_common::limits::ERROR_TEXT_BYTES_MAX;
 use balsa_common::results::{Rejection, RuleRejection, TransactionRejection};
 use balsa_group::driver::CommandError;

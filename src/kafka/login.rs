@@ -8,7 +8,7 @@ use super::connection::{next_len, read_whole, to_io, write_parts, Answer, Caller
 use super::errors::{NONE, SASL_AUTHENTICATION_FAILED, UNSUPPORTED_SASL_MECHANISM};
 use super::messages::*;
 use super::Handlers;
-use balsa_common::access::Mechanism;
+use balsa_access::Mechanism;
 use balsa_common::limits::JWT_BYTES_MAX;
 use balsa_server::service::{Cause, Service, ServiceError};
 use bytes::Bytes;

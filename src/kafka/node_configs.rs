@@ -5,7 +5,7 @@ use super::configs::{set, type_code, BOOL, INT, LIST, LONG, SHORT, TEXT};
 use super::connection::IDLE_TIMEOUT;
 use super::messages::DescribedConfig;
 use super::Handlers;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::limits::{
     BATCH_BYTES_DEFAULT, CONSUMERS_KEPT_MS, KAFKA_PRODUCE_BYTES_MAX, OFFSET_METADATA_CHARS_MAX, PRODUCER_EXPIRY_MS,

@@ -6,7 +6,7 @@ use super::leader_epochs::to_epoch;
 use super::messages::*;
 use super::topics::LOG_DIR;
 use super::{dialled, number, Handlers};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_server::service::{Cause, Election, Quorum, QuorumMember, ServiceError};
 use futures::{stream, StreamExt};

@@ -7,7 +7,7 @@ use super::errors::{self, code_of_group, to_fields, to_refusal};
 use super::messages::*;
 use super::subscribers::{heartbeat_error_message, to_assignment, to_member};
 use super::Handlers;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_server::service::consumers::{check_name, GroupError, PartitionOffset, ShareHeartbeat};
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use super::consumers::partition;
 use super::errors::code_of_group;
 use super::messages::*;
 use super::Handlers;
-use balsa_common::access::Kind;
+use balsa_access::Kind;
 use balsa_common::ids::TopicId;
 use balsa_server::service::consumers::subscribers::{by_topic, Intent, SubscriberHeartbeat};
 use balsa_server::service::consumers::subscribers::{SubscriberDescription, TopicShare};

@@ -6,7 +6,7 @@ use super::errors::*;
 use super::messages::*;
 use super::transactions::with_codes;
 use super::Handlers;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_server::service::consumers::GroupError;
 use balsa_server::service::transactions::{TransactionDescription, TransactionError};
 use balsa_state::consumers::Phase;

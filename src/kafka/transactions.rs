@@ -9,7 +9,7 @@ use super::delayed::Age;
 use super::errors::*;
 use super::messages::*;
 use super::Handlers;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::{Offset, ProducerId};
 use balsa_common::results::{Rejection, TransactionRejection};
 use balsa_server::service::consumers::{Committed, GroupError, PartitionOffset};

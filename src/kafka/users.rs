@@ -4,7 +4,7 @@ use super::connection::Header;
 use super::errors::{self, to_fields, Refusal};
 use super::messages::*;
 use super::Handlers;
-use balsa_common::access::{AccessChange, Mechanism, Operation, Verifier};
+use balsa_access::{AccessChange, Mechanism, Operation, Verifier};
 use balsa_state::access::Access;
 use std::collections::BTreeMap;
 

@@ -2,9 +2,9 @@
 
 use super::{relay, Protocols, Role};
 use balsa_common::ids::NodeId;
-use balsa_common::relay::SIMULATED_PORTS_FROM;
 use balsa_grpc as grpc;
 use balsa_kafka::Kafka;
+use balsa_net::relay::SIMULATED_PORTS_FROM;
 use balsa_server::arrival::{simulated::proof_of, Arrival, Port, Proof};
 use balsa_server::hop::Hop;
 use balsa_server::rpc::Entrance;

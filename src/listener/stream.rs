@@ -1,7 +1,7 @@
 //! A client's byte stream, with or without TLS.
 
-use balsa_common::isolation::Socket;
-use balsa_common::tls::Plain;
+use balsa_net::isolation::Socket;
+use balsa_net::tls::Plain;
 use std::io;
 use std::pin::Pin;
 use std::task::{ready, Context, Poll};

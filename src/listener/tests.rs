@@ -6,8 +6,8 @@ mod surveys;
 mod upgrades;
 
 use super::*;
-use balsa_common::dial::{self, Stream};
-use balsa_common::tls::Connector;
+use balsa_net::dial::{self, Stream};
+use balsa_net::tls::Connector;
 use balsa_server::arrival::Port::{self, Clients, Nodes};
 use balsa_server::stub::serving::{once_answered, ServingNode};
 use balsa_server::stub::ME;
@@ -311,7 +311,7 @@ async fn a_connection_of_kafkas_may_bring_more_than_a_request_of_http() {
 #[tokio::test]
 async fn a_caller_without_a_certificate_is_taken_at_the_clients_port_alone_and_the_log_says_why() {
     let mut it = listening(Only, Only).await;
-    let trusted = balsa_common::tls::certificates(&std::fs::read(&it.file.path).unwrap()).unwrap();
+    let trusted = balsa_net::tls::certificates(&std::fs::read(&it.file.path).unwrap()).unwrap();
     it.connector = Connector::new(&trusted, None).unwrap();
     assert!(it.kafka(Clients, BY_TLS).await.is_some() && it.kafka(Nodes, BY_TLS).await.is_none());
     // The node logs once it sees that the client has closed the connection.

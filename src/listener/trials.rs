@@ -282,11 +282,11 @@ mod tests {
         (all.admit(server, Arrival::new(String::new(), Port::Clients, Proof::Plain)), client)
     }
 
-    async fn connect_by_tcp(all: &Connections) -> (Connection<Stream>, balsa_common::dial::Stream) {
+    async fn connect_by_tcp(all: &Connections) -> (Connection<Stream>, balsa_net::dial::Stream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = balsa_common::dial::stream(&listener.local_addr().unwrap().to_string(), LONG, None).await.unwrap();
-        let socket = balsa_common::isolation::Socket::new(listener.accept().await.unwrap().0, false);
-        let plain = balsa_common::tls::Plain::new(socket, None);
+        let client = balsa_net::dial::stream(&listener.local_addr().unwrap().to_string(), LONG, None).await.unwrap();
+        let socket = balsa_net::isolation::Socket::new(listener.accept().await.unwrap().0, false);
+        let plain = balsa_net::tls::Plain::new(socket, None);
         (all.admit(Stream::Left(plain), Arrival::new(String::new(), Port::Clients, Proof::Plain)), client)
     }
 

@@ -78,7 +78,7 @@ mod tests {
 
     #[tokio::test]
     async fn strangers_are_bounded_only_while_all_rights_are_on() {
-        use balsa_common::access::AccessChange::{SwitchKeys, SwitchRest};
+        use balsa_access::AccessChange::{SwitchKeys, SwitchRest};
         let (node, entrance) = (balsa_server::stub::serving::ServingNode::among(1).await, Entrance::default());
         node.allow_ann(&[]);
         entrance.open(node.service.of_nobody());

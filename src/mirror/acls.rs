@@ -4,7 +4,7 @@ use crate::decisions::acls::{plan, requests, AclChanges, Rule, Rules};
 use crate::decisions::report::{Finding, Weight, ACLS, OFFSETS, SCHEMAS};
 use crate::supervisor::Mirror;
 use crate::Result;
-use balsa_common::access::{AccessChange, Kind, Names, Operation, Right, Subject, ROOT};
+use balsa_access::{AccessChange, Kind, Names, Operation, Right, Subject, ROOT};
 use balsa_common::telemetry::listed_up_to;
 use balsa_common::wire::{internal::mirror_note::Kind as NoteKind, AccessRules, Issuer};
 use balsa_import::inventory::is_accepted;

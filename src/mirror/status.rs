@@ -8,10 +8,10 @@ use crate::report;
 use crate::target::{self, TOPICS_AT_ONCE};
 use crate::Result;
 use balsa_client::Client;
-use balsa_common::moment::duration_text;
 use balsa_common::wire::internal::{
     copy_state::Phase, mirror_note::Kind, mirror_report::Item, target_topic::Stage, CopyState, TargetTopic,
 };
+use balsa_notation::moment::duration_text;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{counted, Table};
 use balsa_terminal::Common;

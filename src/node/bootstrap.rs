@@ -25,7 +25,7 @@ use balsa_common::level::Level;
 use balsa_common::limits::ADDRESS_BYTES_MAX;
 use balsa_common::random::Random;
 use balsa_common::telemetry::{chain, listed};
-use balsa_common::tls::Connector;
+use balsa_net::tls::Connector;
 use balsa_peers::{introduce, is_address, Founder, Introduction, PeerServer};
 use futures::future::join_all;
 use slog::{info, warn, Logger};

@@ -1,7 +1,7 @@
 //! Reads the claims of a verified token, in the forms that providers send.
 
 use crate::token::TokenError;
-use balsa_common::access::{Issuer, UNKNOWN_GROUPS};
+use balsa_access::{Issuer, UNKNOWN_GROUPS};
 use balsa_common::limits::USER_NAME_BYTES_MAX;
 use balsa_common::telemetry::listed;
 use serde_json::Value;

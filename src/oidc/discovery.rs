@@ -2,7 +2,7 @@
 
 use crate::https::{is_loopback, request, secure_url, FetchError};
 use crate::{keys, TokenFiles};
-use balsa_common::access::{Issuer, Published};
+use balsa_access::{Issuer, Published};
 use serde_json::Value;
 use url::Url;
 

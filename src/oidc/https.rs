@@ -1,7 +1,7 @@
 //! Requests JSON from a provider, over HTTPS or on loopback. It follows no redirects.
 
-use balsa_common::https;
 use balsa_common::telemetry::chain;
+use balsa_net::https;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde_json::Value;

@@ -23,9 +23,6 @@ pub type TokenFiles = std::collections::BTreeMap<String, std::path::PathBuf>;
 /// # Errors
 /// Always.
 #[cfg(madsim)]
-pub async fn fetch(
-    _: &balsa_common::access::Issuer,
-    _: &TokenFiles,
-) -> Result<balsa_common::access::Published, String> {
+pub async fn fetch(_: &balsa_access::Issuer, _: &TokenFiles) -> Result<balsa_access::Published, String> {
     Err("the simulated network has no HTTP".into())
 }

@@ -1,7 +1,7 @@
 //! Which tokens and URLs are accepted.
 
 use super::*;
-use balsa_common::access::{Issuer, IssuerOptions, Published, UNKNOWN_GROUPS};
+use balsa_access::{Issuer, IssuerOptions, Published, UNKNOWN_GROUPS};
 use balsa_common::ids::TimestampMs;
 use balsa_common::wire;
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD as BASE64};

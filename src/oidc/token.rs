@@ -4,7 +4,7 @@
 
 use crate::claims::{bad_claim, Claims};
 use crate::keys::{algorithm, Key};
-use balsa_common::access::Issuer;
+use balsa_access::Issuer;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_common::limits::JWT_BYTES_MAX;

@@ -7,7 +7,7 @@ use super::directory::Peer;
 use super::{forward, Shared, GREETING_TIMEOUT};
 use balsa_common::ids::NodeId;
 use balsa_common::level::Level;
-use balsa_common::relay;
+use balsa_net::relay;
 use std::time::Duration;
 
 /// From this feature level on, every node can relay.

@@ -9,7 +9,7 @@ use super::{connect, wire};
 use balsa_common::ids::{ClusterId, Incarnation, NodeId};
 use balsa_common::level::Level;
 use balsa_common::limits;
-use balsa_common::tls::Connector;
+use balsa_net::tls::Connector;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -21,12 +21,12 @@
 // No interface: fields whose name says it all need no more.
 #![allow(missing_docs)]
 
-use balsa_common::dial;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, Revision, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::limits;
-use balsa_common::tls::Connector;
 use balsa_common::watch;
+use balsa_net::dial;
+use balsa_net::tls::Connector;
 use bytes::Bytes;
 use directory::{Directory, Peer};
 use dismissal::Dismissals;

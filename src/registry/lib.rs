@@ -22,7 +22,7 @@ mod work;
 pub use balsa_server::service::schemas::state;
 pub use error::{Code, RegistryError};
 
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_schema::{Interrupt, Schema};
 use balsa_server::service::{Service, ServiceError};
 use error::Result;

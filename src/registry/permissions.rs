@@ -3,7 +3,7 @@
 use super::body::Submitted;
 use super::request::{Read, Request, Write};
 use super::state::Registry;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_server::service::{Service, ServiceError};
 
 /// Runs before the registry is read, so a denial does not reveal whether a subject exists.

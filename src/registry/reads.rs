@@ -6,7 +6,7 @@ use super::error::{Code, RegistryError, Result};
 use super::request::{Options, Read, Selector, Shape};
 use super::state::{Config, Definition, Registry, Version};
 use super::{parsed, references};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_schema::{Format, Interrupt};
 use serde_json::{json, Value};
 use std::collections::BTreeSet;

@@ -3,8 +3,8 @@
 //! Only the status and the code of an error response are reported, because S3 repeats session tokens in the rest.
 
 use super::settings::is_name;
-use balsa_common::https::{self, Client};
 use balsa_common::telemetry::chain;
+use balsa_net::https::{self, Client};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use object_store::client::{

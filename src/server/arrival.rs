@@ -4,7 +4,7 @@
 
 use crate::budget::Account;
 use crate::service::Unproven;
-use balsa_common::dial::Channels;
+use balsa_net::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

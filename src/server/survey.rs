@@ -7,8 +7,8 @@ use super::service::consumers::{assigned, check_name, GroupDescription, GroupErr
 use super::service::queues::{GroupQueues, QueueStatus};
 use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
+use balsa_access::Operation;
 use balsa_client::{ClusterStatus, NodeState, NodeStatus};
-use balsa_common::access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::metrics::Failure;
 use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};

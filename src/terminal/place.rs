@@ -4,7 +4,7 @@ use super::exit::Failure;
 use balsa_client::{Client, ReadFrom, Tail};
 use balsa_common::clock::Clock;
 use balsa_common::ids::{Offset, TimestampMs};
-use balsa_common::moment::{moment_text, typed_moment};
+use balsa_notation::moment::{moment_text, typed_moment};
 
 /// A place, and how it was asked for.
 #[derive(Clone, Debug)]

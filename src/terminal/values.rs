@@ -3,7 +3,7 @@
 use balsa_common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use clap::builder::TypedValueParser;
 
-pub use balsa_common::units::{age, bytes, duration, parse_ms, Limit};
+pub use balsa_notation::units::{age, bytes, duration, parse_ms, Limit};
 
 /// Parses `--linger`, which also accepts zero and, like Kafka's `linger.ms`, milliseconds without a unit.
 pub fn linger_ms(ms_max: u64) -> impl TypedValueParser<Value = u64> {
@@ -55,7 +55,7 @@ fn size_up_to(max: u64) -> impl TypedValueParser<Value = u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use balsa_common::moment::duration_text;
+    use balsa_notation::moment::duration_text;
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
     use std::time::Duration;

@@ -107,7 +107,7 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
 
 /// Runs in no simulation: the command line, and what real processes start from.
 const OUTSIDE: &[&str] = &[
-    "src/common/resolver.rs",
+    "src/net/resolver.rs",
     "src/cli",
     "src/mirror",
     "src/backup/copying.rs",

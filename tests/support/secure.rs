@@ -2,7 +2,7 @@
 
 use super::{balsa_with, expect, wait_for, Cluster, Node, Scratch};
 use balsa::client::{Client, ClientOptions, Tls};
-use balsa::common::tls::{self, Connector, Identity};
+use balsa::net::tls::{self, Connector, Identity};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Output;

@@ -9,7 +9,7 @@ use super::super::stage::now_us;
 use super::by_hand::ask;
 use super::fields::sent;
 use super::{stubs, Client, Shared};
-use balsa::common::access::{
+use balsa::access::{
     AccessChange, Kind, Mechanism, Names, Operation, Permission, Right, Subject, TokenId, Verifier, ITERATIONS_ALLOWED,
     ROOT,
 };

@@ -1,8 +1,8 @@
 //! Checks that a restored topic is as protected as its original: by permissions, and by its partitions' guards.
 
 use crate::BackedUpTopic;
+use balsa_access::{Kind, Names, Right};
 use balsa_client::Client;
-use balsa_common::access::{Kind, Names, Right};
 use balsa_common::telemetry::listed_up_to;
 use balsa_import::inventory::{is_accepted, ACLS, FENCES};
 use balsa_mirror::guards::raise_locks_above;
@@ -108,7 +108,7 @@ pub(super) async fn guards_for(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use balsa_common::access::{Operation, Permission, Subject};
+    use balsa_access::{Operation, Permission, Subject};
 
     fn rule(denies: bool, names: Names) -> Right {
         let permission = Permission { kind: Kind::Topic, names, operation: Operation::Read };

@@ -1,7 +1,7 @@
 //! Finds where a deny rule would not do what its author expects.
 
 use super::{groups_with, is_external};
-use balsa_common::access::{issuer_of, Subject, ROOT};
+use balsa_access::{issuer_of, Subject, ROOT};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::AccessRules;
 use std::collections::BTreeSet;

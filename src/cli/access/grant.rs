@@ -1,7 +1,7 @@
 //! `balsa grant` and `balsa revoke`: parse permissions, and add or remove them.
 
 use super::change;
-use balsa_common::access::{check_name, AccessChange, Kind, Names, Operation, Permission, Right, Subject};
+use balsa_access::{check_name, AccessChange, Kind, Names, Operation, Permission, Right, Subject};
 use balsa_state::access::check_topics;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::Common;

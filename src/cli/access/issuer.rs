@@ -1,12 +1,13 @@
 //! `balsa issuer`: the identity providers whose tokens the cluster accepts.
 
 use super::{change, or_dash};
+use balsa_access::{issuer_of, AccessChange, GroupRole, Issuer, IssuerOptions, Right, Subject, ROOT};
 use balsa_client::Client;
-use balsa_common::access::{issuer_of, AccessChange, GroupRole, Issuer, IssuerOptions, Right, Subject, ROOT};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_common::telemetry::listed;
-use balsa_common::{tls, wire};
+use balsa_common::wire;
+use balsa_net::tls;
 use balsa_terminal::credentials::read_token;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::Table;
@@ -331,7 +332,7 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
         ]);
         issuers.push(json!({
             "required_claims": options.required_claims, "locked_users": options.locked_users,
-            "absent_groups": balsa_common::access::absent_groups(&options),
+            "absent_groups": balsa_access::absent_groups(&options),
             "audience_claim": options.audience_claim,
             "name": it.name, "url": it.url, "audiences": it.audiences, "user_claim": it.user_claim,
             "groups_claim": it.groups_claim, "keys_url": it.keys_url, "ca": it.ca,

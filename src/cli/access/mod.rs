@@ -8,8 +8,8 @@ pub(super) mod role;
 pub(super) mod user;
 pub(super) mod whoami;
 
+use balsa_access::{issuer_of, AccessChange, Right, Subject};
 use balsa_client::Client;
-use balsa_common::access::{issuer_of, AccessChange, Right, Subject};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::AccessRules;
 use balsa_terminal::exit::Failure;

@@ -1,8 +1,8 @@
 //! `balsa rights`: lists permissions, and turns access control on and off.
 
 use super::{change, or_dash};
+use balsa_access::{AccessChange, Permission, Refusals, Right, ROOT};
 use balsa_client::Client;
-use balsa_common::access::{AccessChange, Permission, Refusals, Right, ROOT};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::AccessRules;
 use balsa_terminal::exit::Failure;

@@ -1,8 +1,8 @@
 //! `balsa role`: named sets of permissions that several users share.
 
 use super::{change, denials_of, or_dash};
+use balsa_access::{check_name, AccessChange, Subject, ROOT};
 use balsa_client::Client;
-use balsa_common::access::{check_name, AccessChange, Subject, ROOT};
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::Table;
 use balsa_terminal::Common;

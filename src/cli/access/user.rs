@@ -1,8 +1,8 @@
 //! `balsa user`: users, their passwords and tokens. A new password stays on this machine: the cluster gets its verifiers.
 
 use super::{change, or_dash};
+use balsa_access::{check_name, AccessChange, Subject};
 use balsa_client::Client;
-use balsa_common::access::{check_name, AccessChange, Subject};
 use balsa_common::telemetry::listed;
 use balsa_terminal::credentials::read_secret;
 use balsa_terminal::exit::Failure;

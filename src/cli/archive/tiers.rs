@@ -1,8 +1,8 @@
 //! Shows how much of a topic is on the local disks and in the archive, for `archive status` and `topic describe`.
 
 use balsa_client::{Client, ClientError};
-use balsa_common::moment::duration_text;
 use balsa_common::wire::internal::{archive_state::Topic, Tiers};
+use balsa_notation::moment::duration_text;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{bytes_text, Table};
 use balsa_terminal::Common;

@@ -4,7 +4,7 @@
 use balsa_common::clock::Clock;
 use balsa_common::directories;
 use balsa_common::ids::TimestampMs;
-use balsa_common::tls::{self, Holder, Issued, Span, Unfit};
+use balsa_net::tls::{self, Holder, Issued, Span, Unfit};
 use balsa_terminal::exit::Failure;
 use std::fs;
 use std::io::{self, Write};

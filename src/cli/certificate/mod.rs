@@ -11,7 +11,7 @@ pub(super) use renew::names_of_node;
 
 use super::local::folder;
 use balsa_common::clock::Clock;
-use balsa_common::moment;
+use balsa_notation::moment;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::{values, Common};
 use clap::{Args, Subcommand};

@@ -1,7 +1,7 @@
 //! `balsa certificate renew`: reissues the certificates of a directory, with the names that they have.
 
 use super::folder::{Folder, Pair, AUTHORITY};
-use balsa_common::tls::{self, Subject};
+use balsa_net::tls::{self, Subject};
 use balsa_terminal::exit::Failure;
 use std::fs;
 use std::net::IpAddr;

@@ -10,8 +10,8 @@
 //! ```
 
 use super::folder::{place, Folder, AUTHORITY, NEXT_AUTHORITY};
-use balsa_common::tls::{self, fingerprint, Identity, Unfit};
 use balsa_common::wire::{Authorities, NodeTls};
+use balsa_net::tls::{self, fingerprint, Identity, Unfit};
 use balsa_terminal::exit::Failure;
 use balsa_terminal::Common;
 use clap::{Args, ValueEnum};

@@ -247,7 +247,7 @@ mod tests {
         let disk = crate::disk().unwrap();
         let errors = || runtime.block_on(examine(&disk, &file, &config)).errors.join("\n");
 
-        let other = balsa_common::tls::written("DH PARAMETERS", &[1]);
+        let other = balsa_net::tls::written("DH PARAMETERS", &[1]);
         for (name, blamed) in [
             ("a.pem", "the certificate file"),
             ("a.key", "the key file"),

@@ -4,8 +4,8 @@
 //! continues where it stopped. Keys with leases are written last, because nobody renews their leases during the import.
 
 use super::source::{Source, SourceArgs};
+use balsa_access::behind;
 use balsa_client::{Client, ClientError, KeyRange, Keys, Reason};
-use balsa_common::access::behind;
 use balsa_common::limits::KEYS_OPERATIONS_MAX;
 use balsa_common::wire::etcd::etcdserverpb::{
     request_op::Request, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,

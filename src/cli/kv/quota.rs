@@ -1,8 +1,8 @@
 //! `balsa kv quota`: shows or sets how much the keys may use, and how long their history is kept.
 
 use balsa_client::{Keys, KeysQuota};
-use balsa_common::moment::duration_text;
 use balsa_common::wire::KeysUsage;
+use balsa_notation::moment::duration_text;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::{values, Common};
 use bytesize::ByteSize;

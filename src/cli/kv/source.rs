@@ -1,13 +1,13 @@
 //! Reads from the etcd cluster that `balsa kv import` copies. It never writes there, and never sends Balsa's credentials.
 
 use balsa_common::backoff::Backoff;
-use balsa_common::dial;
 use balsa_common::telemetry::chain;
-use balsa_common::tls::{certificates, Connector, Identity, Unfit};
 use balsa_common::wire::etcd::etcdserverpb::{
     auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient, AuthenticateRequest,
     LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
 };
+use balsa_net::dial;
+use balsa_net::tls::{certificates, Connector, Identity, Unfit};
 use balsa_terminal::credentials::read_secret;
 use balsa_terminal::exit::Failure;
 use clap::Args;

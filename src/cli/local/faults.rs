@@ -7,9 +7,9 @@
 use super::{LostResponses, Nodes};
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
-use balsa_common::moment::moment_text;
 use balsa_common::random::Random;
 use balsa_common::telemetry::listed;
+use balsa_notation::moment::moment_text;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::{values, Common};
 use clap::{Args, ValueEnum};

@@ -5,7 +5,8 @@
 
 use super::control::NodeFaults;
 use super::{ClusterDir, LostResponses};
-use balsa_common::{injected, isolation};
+use balsa_common::injected;
+use balsa_net::isolation;
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::SocketAddr;

@@ -11,8 +11,8 @@
 
 use super::ClusterDir;
 use crate::certificate::{self, Folder};
+use balsa_access::{AccessChange, ROOT};
 use balsa_client::{Client, ClientOptions};
-use balsa_common::access::{AccessChange, ROOT};
 use balsa_node::config::NodeSection;
 use balsa_server::tls::{TlsMode, TlsOptions};
 use balsa_terminal::credentials::Credentials;

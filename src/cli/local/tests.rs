@@ -174,7 +174,7 @@ async fn a_secure_cluster_keeps_an_authority_that_is_there_and_has_an_administra
         clients_names: Vec::new(),
     };
     assert_eq!(cluster.tls(2), Some(&expected));
-    let certificate = balsa_common::tls::certificates(&fs::read(expected.certificate).unwrap()).unwrap().remove(0);
+    let certificate = balsa_net::tls::certificates(&fs::read(expected.certificate).unwrap()).unwrap().remove(0);
     assert!(certificate.windows(9).any(|name| name == b"localhost"));
 
     let [pending, done] = ["credentials.pending", "credentials.toml"].map(|name| dir.0.join(name));

@@ -3,8 +3,8 @@
 use super::renumbered;
 use crate::certificate::{place, Folder};
 use crate::local::{node_dir, ADMINISTRATOR};
+use balsa_access::ROOT;
 use balsa_backup::recovery::NewNode;
-use balsa_common::access::ROOT;
 use balsa_state::access::Access;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::quoted;

@@ -3,8 +3,8 @@
 use crate::new_cluster::{ending_json, tell_head};
 use balsa_backup::topic_restore::{Copied, Offsets, Restored};
 use balsa_backup::BackedUpTopic;
-use balsa_common::moment::duration_text;
 use balsa_common::telemetry::listed;
+use balsa_notation::moment::duration_text;
 use balsa_state::catalog::{Cleanup, Tiering};
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::counted;

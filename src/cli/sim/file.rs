@@ -7,8 +7,8 @@ mod expectations;
 mod faults;
 
 use balsa_common::ids::GroupId;
-use balsa_common::moment::duration_text;
 use balsa_common::telemetry::listed;
+use balsa_notation::moment::duration_text;
 use balsa_simulation::core::scenario::Scenario;
 use balsa_terminal::values::parse_ms;
 use clients::{ClientSection, TopicSection};

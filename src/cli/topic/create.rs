@@ -4,7 +4,7 @@ use super::{done, topic_json, Kept};
 use crate::compaction::CompactionArgs;
 use crate::settings::{self, Setting};
 use balsa_client::{Client, ClientError, NewTopic, Outcome, Reason, Retention};
-use balsa_common::moment::duration_text;
+use balsa_notation::moment::duration_text;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::Out;
 use balsa_terminal::values;

@@ -20,7 +20,7 @@ pub use watch::{KeyEvent, KeyWatch};
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
-use balsa_common::access::behind;
+use balsa_access::behind;
 use balsa_common::limits::KEYS_READ_BYTES_MAX;
 use balsa_common::wire::etcd::etcdserverpb::{kv_client::KvClient, DeleteRangeRequest, RangeRequest};
 use balsa_common::wire::etcd::mvccpb;

@@ -4,8 +4,8 @@ use crate::stand_in::StandIn;
 use crate::Outcome::{DidNotHappen, MayHaveHappened};
 use crate::{Client, ClientError, ClientOptions, JoinRequest, LogPiece, Subscription, SubscriptionOptions};
 use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId};
-use balsa_common::tls::TlsMode;
 use balsa_common::wire;
+use balsa_net::tls::TlsMode;
 use std::sync::Arc;
 use std::time::Duration;
 

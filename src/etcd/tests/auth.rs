@@ -1,7 +1,7 @@
 //! Users, roles and their permissions, as etcd's tools change and show them.
 
 use super::*;
-use balsa_common::access::{AccessChange, Kind, Operation, Right, Subject};
+use balsa_access::{AccessChange, Kind, Operation, Right, Subject};
 use balsa_server::stub::callers::{grant, right};
 
 const NO_SUCH_USER: &str = "FailedPrecondition: etcdserver: user name not found";

@@ -1,7 +1,7 @@
 //! Which requests get in: before the node serves, at the nodes' port, without a leader, and without keys here.
 
 use super::*;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_listener::stub::link;
 use balsa_server::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use balsa_server::stub::at_once;

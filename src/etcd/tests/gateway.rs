@@ -3,7 +3,7 @@
 use super::*;
 use crate::Gateway;
 use axum::body::Body as HttpBody;
-use balsa_common::access::AccessChange;
+use balsa_access::AccessChange;
 use tonic::service::Routes;
 
 fn gateway(etcd: &Client) -> axum::Router {

@@ -1,7 +1,7 @@
 //! What a user with some rights on keys may do, and what ends when it loses them.
 
 use super::*;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_server::stub::callers::{grant, right};
 
 const REASON: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";

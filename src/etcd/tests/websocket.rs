@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::Gateway;
-use balsa_common::access::AccessChange;
+use balsa_access::AccessChange;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use tokio::io::{duplex, AsyncReadExt, AsyncWriteExt, DuplexStream};
 

@@ -7,7 +7,7 @@ use super::watcher::{Collected, Watcher};
 use super::{Answers, QUEUED_EVENTS_MAX};
 use crate::feed::{self, Changes};
 use crate::header;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::wire::etcd::etcdserverpb::WatchResponse;
 use balsa_server::budget::SMALL_CLAIM_BYTES;
 use balsa_server::rpc::streaming::Outgoing;

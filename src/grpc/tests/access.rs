@@ -1,7 +1,7 @@
 //! Tokens, refusals and changes of rights, also where other nodes have a part in them.
 
 use super::*;
-use balsa_common::access::{AccessChange, Operation};
+use balsa_access::{AccessChange, Operation};
 use balsa_common::ids::TimestampMs;
 use balsa_listener::stub::link;
 use balsa_server::arrival::Proof;

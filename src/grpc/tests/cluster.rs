@@ -1,10 +1,10 @@
 //! A status, the watch of the catalog, and users and rights, field by field.
 
 use super::*;
-use balsa_common::access::{AccessChange, Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier};
+use balsa_access::{AccessChange, Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier};
 use balsa_common::ids::{Incarnation, NodeId};
 use balsa_common::level::Level;
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 use balsa_server::stub::registration;
 use balsa_state::catalog::CatalogCommand;
 use futures::StreamExt;

@@ -1,7 +1,7 @@
 //! Sizes of topics and lags of consumers, gathered from the nodes that have them.
 
 use super::*;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::{NodeId, Offset};
 use balsa_group::driver::DriverRequest;
 use balsa_group::host::{ReplicaMetrics, Volume};

@@ -1,7 +1,7 @@
 //! Calls that another node has to answer.
 
 use super::*;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_group::driver::DriverRequest;
 use balsa_group::effects::ProposeError;

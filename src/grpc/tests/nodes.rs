@@ -1,11 +1,11 @@
 //! Nodes join, drain and are given up; partitions and their leaders move.
 
 use super::*;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::{Incarnation, LogIndex, NodeId, Term};
 use balsa_common::level::Level;
-use balsa_common::tls::TlsMode;
 use balsa_group::driver::DriverRequest;
+use balsa_net::tls::TlsMode;
 use balsa_peers::Piece;
 use balsa_server::arrival::Proof;
 use balsa_server::stub::registration;
@@ -395,7 +395,7 @@ async fn a_node_is_given_up_whatever_others_lack_and_a_mark_that_it_has_is_not_s
 #[tokio::test]
 async fn a_nodes_key_may_ask_what_a_mark_would_do_and_sets_none() {
     let node = ServingNode::among(2).await;
-    node.administer([balsa_common::access::AccessChange::SwitchKeys(true)]).await;
+    node.administer([balsa_access::AccessChange::SwitchKeys(true)]).await;
     let (holder, ann) = (node.enter(Proof::Node, None).await, node.user("ann").await);
     for (service, dry_run, is_permitted) in [(&holder, true, true), (&holder, false, false), (&ann, true, false)] {
         let request = Request::new(wire::MarkNodeRequest { dry_run, ..mark(2, Draining) });

@@ -1,8 +1,8 @@
 //! Streams of batches, plain records, tails, and offsets by time.
 
 use super::*;
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_batch as batch;
-use balsa_common::access::{AccessChange, Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_common::metrics::Failure;
 use balsa_group::driver::ReadOutcome;

@@ -246,7 +246,7 @@ async fn a_term_ends_at_the_first_offset_of_the_next_one_that_the_log_has() {
     let (node, group) = (&replica.node, replica.group);
     node.driver().group(group).records.terms =
         [(1, 2), (4, 3), (8, 6)].map(|(at, term)| (LogIndex(at), Term(term))).into();
-    let target = node.service.target_for(balsa_common::access::Operation::Read, "t", 0).await.unwrap();
+    let target = node.service.target_for(balsa_access::Operation::Read, "t", 0).await.unwrap();
     let end = async |term| node.service.reads().term_end(&target, Term(term)).await.map(|(term, end)| (term.0, end.0));
     for (asked, expected) in [(2, (2, 2)), (3, (3, 6)), (5, (3, 6)), (6, (6, 8))] {
         assert_eq!(end(asked).await.unwrap(), expected, "term {asked}");

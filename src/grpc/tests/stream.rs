@@ -60,7 +60,7 @@ async fn each_answer_says_which_batches_it_is_for_and_a_receipt_where_and_when_t
     let group = node.topic("t", 1, 1)[0];
     node.append_at(group, 500, small(3));
     node.driver().group(group).elect(Some(replica(1, 1)));
-    let target = node.service.target_for(balsa_common::access::Operation::Write, "t", 0).await.unwrap();
+    let target = node.service.target_for(balsa_access::Operation::Write, "t", 0).await.unwrap();
     let once =
         numbered(node.service.appends().open_session(&target, String::new()).await.unwrap().session.producer_id, 0, 0);
     let mut damaged = small(1).to_vec();

@@ -1,7 +1,7 @@
 //! Topics, their retention, and what holds for all of them.
 
 use super::*;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_common::ids::{Incarnation, NodeId, Term};
 use balsa_group::driver::CommandError;
 use balsa_state::catalog::{CatalogCommand, NodeMark, TopicDefaults};

@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 use axum::Json;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_server::service::table::judged;
 use balsa_server::service::{Conditions, KeyAppend, KeyCondition, PlainRecord, Traffic};

@@ -2,7 +2,7 @@
 //!
 //! The service authorizes each range, here or there. Reads may be stale.
 
-use balsa_common::access::Kind;
+use balsa_access::Kind;
 use balsa_common::wire::etcd::etcdserverpb::kv_client::KvClient;
 use balsa_server::hop::{Hop, LISTING_BYTES_MAX};
 use balsa_server::service::{KeysAt, KeysSnapshot, Service};

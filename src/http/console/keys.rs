@@ -4,7 +4,7 @@
 //! reads, however many keys it has.
 
 use super::key_source::{after, encoded, keys_between, preview, KeySource};
-use balsa_common::access::{behind, Names};
+use balsa_access::{behind, Names};
 use balsa_common::wire::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
 use balsa_common::wire::etcd::mvccpb::KeyValue;
 use balsa_server::service::Service;

@@ -1,7 +1,7 @@
 //! `ListLocks`: the locks and elections with a prefix. As in etcd and `balsa locks`, the oldest key below `NAME/` is the holder.
 
 use super::key_source::{after, encoded, keys_between, preview, KeySource};
-use balsa_common::access::Names;
+use balsa_access::Names;
 use balsa_common::wire::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
 use balsa_common::wire::etcd::mvccpb::KeyValue;
 use balsa_server::service::{LockNames, Service};

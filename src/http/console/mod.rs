@@ -21,7 +21,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::Extension;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::elements::check_json;
 use balsa_server::service::Service;

@@ -4,7 +4,7 @@ use crate::query::Query;
 use crate::records::offsets_at;
 use axum::http::request::Parts;
 use axum::http::Uri;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_server::service::Service;
 use balsa_server::survey;
 use balsa_state::partition::IdempotencyKey;

@@ -1,7 +1,7 @@
 //! Polls the cluster once, and encodes the result as JSON for the web page.
 
+use balsa_access::{Kind, Operation};
 use balsa_client::{NodeState, NodeStatus, PartitionStatus};
-use balsa_common::access::{Kind, Operation};
 use balsa_common::clock::Clock;
 use balsa_common::ids::NodeId;
 use balsa_common::level::Program;

@@ -12,7 +12,7 @@ use super::Shared;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::Response;
-use balsa_common::access::Kind;
+use balsa_access::Kind;
 use balsa_server::service::{Service, TopicFigures};
 use look::{Focus, Look};
 use std::collections::VecDeque;

@@ -4,8 +4,8 @@
 
 use super::partition::Partitions;
 use super::reader::records_within;
+use balsa_access::{Kind, Operation};
 use balsa_batch::Record;
-use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_server::service::queues::REQUEUE_SUFFIX;
 use balsa_server::service::{Service, DEAD_LETTER_PREFIX};

@@ -2,10 +2,10 @@
 //!
 //! Every call looks the partition up again, so it uses the current permissions and finds replicas that have moved.
 
+use balsa_access::Operation;
 use balsa_batch as batch;
 use balsa_client::ReadFrom;
 use balsa_client::Tail;
-use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_common::wire::{self, log_client::LogClient, records_client::RecordsClient};

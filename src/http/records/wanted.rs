@@ -8,7 +8,7 @@ use balsa_client::ReadFrom;
 use balsa_common::clock::Clock;
 use balsa_common::ids::Offset;
 use balsa_common::limits::PICKED_RECORDS_MAX;
-use balsa_common::moment::moment;
+use balsa_notation::moment::moment;
 use balsa_schema::Filter;
 use memchr::memmem::Finder;
 use std::ops::RangeInclusive;

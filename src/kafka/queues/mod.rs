@@ -14,7 +14,7 @@ use super::errors::*;
 use super::leader_epochs::to_epoch;
 use super::messages::*;
 use super::{dialled, number, offset, Handlers};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_server::service::queues::{AckOutcome, Submitted};
 use balsa_server::service::{CatalogRead, Cause, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};

@@ -1,7 +1,7 @@
 //! ACLs: what they become in the catalog, and which of them a filter finds.
 
 use super::client::*;
-use balsa_common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject};
+use balsa_access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject};
 
 // Kafka's numbers.
 const ANY: i8 = 1;

@@ -5,7 +5,7 @@ use crate::client_side::Asked;
 use crate::codec::Field;
 use crate::connection::{read_whole, write_parts};
 use crate::{Kafka, KafkaOptions};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_server::arrival::{Arrival, Port, Proof};
 use balsa_server::rpc::Entrance;
 use bytes::Bytes;

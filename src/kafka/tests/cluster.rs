@@ -2,7 +2,7 @@
 
 use super::client::*;
 use crate::{apis, dialled, KafkaOptions};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::NodeId;
 use balsa_server::arrival::Proof;
 use balsa_state::catalog::{CatalogCommand, TopicDefaults};

@@ -1,7 +1,7 @@
 //! Settings of topics, groups and nodes, in Kafka's names.
 
 use super::client::*;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::NodeId;
 use balsa_state::catalog::{CatalogCommand, TopicDefaults};
 

@@ -2,8 +2,8 @@
 
 use super::client::*;
 use crate::codec::Batches;
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_batch as batch;
-use balsa_common::access::{AccessChange, Kind, Operation};
 use balsa_common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs};
 use balsa_common::metrics::Failure;
 use balsa_group::driver::{DriverRequest, ReadOutcome};

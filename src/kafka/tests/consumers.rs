@@ -1,7 +1,7 @@
 //! Consumer groups and their offsets, in the versions that differ.
 
 use super::client::*;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::GroupId;
 use balsa_state::catalog::CatalogCommand;
 use balsa_state::consumers::ConsumersCommand;

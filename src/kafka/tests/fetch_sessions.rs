@@ -1,7 +1,7 @@
 //! Incremental fetches.
 
 use super::client::*;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_common::ids::GroupId;
 use balsa_common::limits::FETCH_SESSIONS_BYTES_MAX;
 

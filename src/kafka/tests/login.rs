@@ -2,7 +2,7 @@
 
 use super::client::*;
 use crate::KafkaOptions;
-use balsa_common::access::{AccessChange, Kind, Mechanism, Operation, Verifier};
+use balsa_access::{AccessChange, Kind, Mechanism, Operation, Verifier};
 use balsa_server::arrival::Proof;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::Bytes;

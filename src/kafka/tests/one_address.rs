@@ -5,7 +5,7 @@ use super::transactions::Producer;
 use crate::client_side::exchange;
 use crate::one_address::read_caller;
 use crate::KafkaOptions;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_listener::stub::{link, Ports};
 use balsa_server::arrival::{Port, Proof};

@@ -2,7 +2,7 @@
 
 use super::client::*;
 use crate::retries::Retries;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::TimestampMs;
 use balsa_common::metrics::Failure;
 use balsa_group::driver::CommandError;

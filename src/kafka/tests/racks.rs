@@ -2,7 +2,7 @@
 
 use super::client::*;
 use crate::KafkaOptions;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, NodeId, Offset, Term};
 use balsa_common::level::Level;
 use balsa_group::driver::{DriverRequest, Followers};

@@ -2,7 +2,7 @@
 
 use super::client::*;
 use super::consumers::{self as classic, coordinator};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_state::catalog::CatalogCommand;
 use balsa_state::consumers::ConsumersCommand;
 

@@ -2,7 +2,7 @@
 
 use super::client::*;
 use crate::KafkaOptions;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::NodeId;
 use balsa_group::driver::CommandError;
 use balsa_server::arrival::Proof;

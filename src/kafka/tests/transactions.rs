@@ -2,7 +2,7 @@
 //! codes with Kafka's.
 
 use super::client::*;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::ProducerId;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;

@@ -1,7 +1,7 @@
 //! What the newest versions add: topics by id, special offsets, the expected node. And refusals that old ones can't explain.
 
 use super::client::*;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use bytes::Bytes;
 
 /// The codes of a Produce, a Fetch, an OffsetCommit and an OffsetFetch that name a topic by its id.

@@ -2,8 +2,8 @@
 
 use crate::stub::{link, on_loopback};
 use crate::Listener;
-use balsa_common::access::AccessChange::AddUser;
-use balsa_common::access::Operation;
+use balsa_access::AccessChange::AddUser;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, NodeId, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::wire::{cluster_client::ClusterClient, StatusRequest};

@@ -1,7 +1,7 @@
 //! Which connections are closed after a time, whatever they send.
 
 use super::*;
-use balsa_common::access::AccessChange;
+use balsa_access::AccessChange;
 use balsa_common::limits::{HTTP1_CONNECTION_MS_MAX, STRANGER_MS_MAX};
 use balsa_server::stub::settle;
 

@@ -3,10 +3,10 @@
 use crate::stub::link;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId};
 use balsa_common::level::Level;
-use balsa_common::tls::{Span, TlsMode};
 use balsa_common::wire;
 use balsa_group::host::{Differing, LostRange};
 use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
+use balsa_net::tls::{Span, TlsMode};
 use balsa_peers::{PeerEvent, PeerIdentity, Peers};
 use balsa_server::router::Router;
 use balsa_server::service::ProblemKind;

@@ -1,7 +1,7 @@
 //! Orders the changes to ACLs so that no step allows what the source denies and the target did not allow before.
 
 use super::copies::{changes, digest, settle, Item, Items, Promoted, Scope};
-use balsa_common::access::{AccessChange, Kind, Names, Right, Subject};
+use balsa_access::{AccessChange, Kind, Names, Right, Subject};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

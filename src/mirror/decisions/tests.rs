@@ -6,7 +6,7 @@ use super::lookups::Lookups;
 use super::offsets::{Checkpoint, Checkpoints, Committed, Groups};
 use super::report::{Part, Report, Weight, OFFSETS};
 use crate::supervisor::Key;
-use balsa_common::access::{Kind, Names, Operation, Permission, Right, Subject};
+use balsa_access::{Kind, Names, Operation, Permission, Right, Subject};
 use balsa_schema::SchemaName::Id;
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 use std::collections::BTreeSet;

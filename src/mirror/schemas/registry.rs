@@ -2,8 +2,8 @@
 
 use crate::source::Source;
 use crate::Result;
-use balsa_common::https::{self, Client};
 use balsa_common::telemetry::chain;
+use balsa_net::https::{self, Client};
 use balsa_records::schema::registry::escaped;
 use balsa_terminal::exit::Failure;
 use base64::prelude::{Engine, BASE64_STANDARD};

@@ -3,8 +3,8 @@
 use super::keystore;
 use super::properties::{self, Properties};
 use crate::Result;
-use balsa_common::access::Mechanism;
-use balsa_common::tls::{certificates, Connector, Identity};
+use balsa_access::Mechanism;
+use balsa_net::tls::{certificates, Connector, Identity};
 use balsa_terminal::exit::Failure;
 use std::io::Read;
 use std::path::Path;
@@ -84,7 +84,7 @@ impl ClientSettings {
         let trusted = pem("truststore.certificates", ["truststore.location", "ca.location"], password, None)?;
         let trusted =
             trusted.map(|pem| certificates(&pem)).transpose().map_err(|why| format!("the truststore {why}"))?;
-        let public = if trusted.is_none() { balsa_common::https::default_roots() } else { &[] };
+        let public = if trusted.is_none() { balsa_net::https::default_roots() } else { &[] };
 
         let password = get("keystore.password").unwrap_or_default();
         let key_password = get("key.password").or(Some(password));

@@ -2,13 +2,13 @@
 
 use super::config::{ClientSettings, Login};
 use crate::Result;
-use balsa_common::access::Mechanism;
-use balsa_common::dial::{self, Stream};
+use balsa_access::Mechanism;
 use balsa_common::telemetry::chain;
 use balsa_kafka::apis::{self, Api};
 use balsa_kafka::client_side::Asked;
 use balsa_kafka::codec::Field;
 use balsa_kafka::messages::*;
+use balsa_net::dial::{self, Stream};
 use balsa_terminal::exit::Failure;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::{BufMut, Bytes, BytesMut};

@@ -1,6 +1,6 @@
 //! Converts Java's keystores to PEM. The contents decide the format: since Java 9, many `.jks` files are PKCS #12.
 
-use balsa_common::tls::written;
+use balsa_net::tls::written;
 use bytes::Buf;
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use ring::digest::{digest, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};

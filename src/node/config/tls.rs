@@ -1,7 +1,7 @@
 //! Validates the TLS settings and their combinations.
 
 use super::{Checker, ConfigError, Raw};
-use balsa_common::access::check_name;
+use balsa_access::check_name;
 use balsa_server::tls::{NameRule, TlsMode, TlsOptions};
 use serde::Serialize;
 use std::path::{Path, PathBuf};

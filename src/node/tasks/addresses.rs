@@ -3,8 +3,8 @@
 //! A node whose client port is closed should not lead. A restored cluster may have the addresses of one that still runs,
 //! and must not send its clients there.
 
-use balsa_common::dial;
 use balsa_common::ids::NodeId;
+use balsa_net::dial;
 use balsa_peers::health::ClientPorts;
 use balsa_server::hop::Hops;
 use balsa_server::router::Router;

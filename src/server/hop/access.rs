@@ -1,7 +1,7 @@
 //! Requests between nodes about permissions, shared by all client protocols.
 
 use super::Hop;
-use balsa_common::access::Refusals;
+use balsa_access::Refusals;
 use balsa_common::ids::Revision;
 use balsa_common::wire::{access_client::AccessClient, AwaitAccessRequest, ListRefusalsRequest};
 

@@ -30,10 +30,10 @@ pub use schema_changes::SchemaChanges;
 
 use crate::arrival::Port;
 use balsa_client::connections::for_much;
-use balsa_common::dial::{self, Channels, Stream};
 use balsa_common::ids::NodeId;
-use balsa_common::relay;
-use balsa_common::tls::Connector;
+use balsa_net::dial::{self, Channels, Stream};
+use balsa_net::relay;
+use balsa_net::tls::Connector;
 use balsa_peers::Peers;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::error::Error;

@@ -1,8 +1,8 @@
 //! Another node for unit tests, at the end of a pipe in memory. It takes one request, and goes without an answer.
 
 use super::{Hop, Hops};
-use balsa_common::dial::Channels;
 use balsa_common::ids::NodeId;
+use balsa_net::dial::Channels;
 use hyper_util::rt::TokioIo;
 use std::future::{ready, Ready};
 use std::io;

@@ -4,9 +4,9 @@
 //! the unreachable nodes that a client needs in order to continue.
 
 use super::Unproven;
+use balsa_access::Permission;
 use balsa_batch::{BatchError, PackedError, Partitioner};
 use balsa_client::Leader;
-use balsa_common::access::Permission;
 use balsa_common::ids::{NodeId, Offset};
 use balsa_common::metrics::Failure;
 use balsa_common::results::Rejection;

@@ -2,8 +2,8 @@
 
 use super::topics::timestamp_limits::TimestampLimits;
 use super::{Cause, Service, ServiceError};
+use balsa_access::{Kind, Operation};
 use balsa_batch::Partitioner;
-use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset, TopicId};
 use balsa_state::catalog::{validate_topic_name, CatalogPartition, MirrorStage, Topic, TopicKind};
 use balsa_state::partition::{Fence, Rules};

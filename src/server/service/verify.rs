@@ -8,7 +8,7 @@
 use super::reads::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
 use crate::router::Router;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{Digest, GroupId, LogIndex, Offset};
 use balsa_common::telemetry::chain;
 use balsa_group::quarantine::DivergenceMarker;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::stub::callers::grant;
 use crate::stub::serving::{once_answered, ServingNode};
-use balsa_common::access::{AccessChange, Kind};
+use balsa_access::{AccessChange, Kind};
 use balsa_common::ids::Offset;
 use balsa_group::driver::{DiskSpace, DriverRequest};
 use balsa_state::consumers::{Generation, Member};

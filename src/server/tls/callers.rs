@@ -6,7 +6,7 @@
 use super::NameRule;
 use crate::arrival::Proof;
 use crate::service::Unproven;
-use balsa_common::tls::{self, Subject, Unfit};
+use balsa_net::tls::{self, Subject, Unfit};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};

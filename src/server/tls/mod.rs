@@ -18,7 +18,7 @@ mod report;
 #[cfg(any(test, feature = "test-util"))]
 pub mod stub;
 
-pub use balsa_common::tls::TlsMode;
+pub use balsa_net::tls::TlsMode;
 #[cfg(not(madsim))]
 pub use certificates::Certificates;
 pub use name_rule::NameRule;
@@ -27,8 +27,8 @@ pub use renewal::check;
 pub use report::{notes, problems, PlainClient};
 
 use balsa_common::metrics::Metrics;
-use balsa_common::tls::Connector;
 use balsa_common::watch;
+use balsa_net::tls::Connector;
 use renewal::Renewal;
 use report::PlainClients;
 use slog::Logger;

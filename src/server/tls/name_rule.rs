@@ -18,10 +18,10 @@ impl NameRule {
     /// The name by the first rule that fits; without any rule, the common name. Of several values of one attribute the
     /// last one counts, which is the most specific.
     #[cfg(not(madsim))]
-    pub(super) fn name_by(rules: &[NameRule], subject: &balsa_common::tls::Subject) -> Option<String> {
+    pub(super) fn name_by(rules: &[NameRule], subject: &balsa_net::tls::Subject) -> Option<String> {
         let cut = |attribute: &str, prefix: &str, suffix: &str| {
             let name = subject.values(attribute).last()?.strip_prefix(prefix)?.strip_suffix(suffix)?;
-            balsa_common::access::check_name(name).is_ok().then(|| name.to_owned())
+            balsa_access::check_name(name).is_ok().then(|| name.to_owned())
         };
         match rules {
             [] => cut("CN", "", ""),
@@ -59,7 +59,7 @@ impl fmt::Display for NameRule {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use balsa_common::tls::Subject;
+    use balsa_net::tls::Subject;
     use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 
     #[test]

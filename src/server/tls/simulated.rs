@@ -2,8 +2,8 @@
 
 use super::{Advertised, TlsError, TlsOptions};
 use balsa_common::metrics::Metrics;
-use balsa_common::tls::Connector;
 use balsa_common::{watch, wire};
+use balsa_net::tls::Connector;
 use slog::Logger;
 use std::sync::Arc;
 

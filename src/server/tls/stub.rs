@@ -2,7 +2,7 @@
 
 use super::{Advertised, Tls, TlsMode, TlsOptions};
 use balsa_common::metrics::Metrics;
-use balsa_common::tls::{authority, certificate, certificates, Connector, Holder, Identity, Span};
+use balsa_net::tls::{authority, certificate, certificates, Connector, Holder, Identity, Span};
 use slog::Logger;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,7 +1,7 @@
 //! Applies a command's changes to users, roles and permissions atomically.
 
 use super::{Access, AccessCommand, User, LEVEL_OF_ORDER};
-use balsa_common::access::{AccessChange, Mechanism, Right, Subject, ROOT};
+use balsa_access::{AccessChange, Mechanism, Right, Subject, ROOT};
 use balsa_common::ids::Revision;
 use balsa_common::level::Level;
 use balsa_common::limits::{ACCESS_BYTES_MAX, ISSUERS_MAX};

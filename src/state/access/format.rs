@@ -17,7 +17,7 @@ use super::{Access, LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS, LEVEL_OF_REVOCATI
 use crate::codec::{put_bytes, DecodeError, Reader};
 use crate::partition::LEVEL_OF_TRANSACTIONS;
 use crate::proposal::Proposal;
-use balsa_common::access::{AccessChange, Kind, Operation, Right};
+use balsa_access::{AccessChange, Kind, Operation, Right};
 use balsa_common::ids::Revision;
 use balsa_common::level::Level;
 use balsa_common::limits::ACCESS_BYTES_MAX;

@@ -2,7 +2,7 @@
 
 use super::apply::ensure;
 use super::{Access, AccessFault};
-use balsa_common::access::{issuer_of, GroupRole, Issuer, Kind, Right, Subject, ROOT, UNKNOWN_GROUPS};
+use balsa_access::{issuer_of, GroupRole, Issuer, Kind, Right, Subject, ROOT, UNKNOWN_GROUPS};
 use balsa_common::ids::Revision;
 use balsa_common::level::Level;
 use balsa_common::limits::ISSUERS_MAX;
@@ -104,7 +104,8 @@ mod tests {
     use super::super::AccessCommand;
     use super::*;
     use crate::codec::Reader;
-    use balsa_common::access::{AccessChange, AccessChange::*, IssuerOptions, Names, Operation, Permission};
+    use balsa_access::AccessChange::*;
+    use balsa_access::{AccessChange, IssuerOptions, Names, Operation, Permission};
     use balsa_common::wire;
 
     fn issuer(name: &str, roles: &[(&str, &str)]) -> Issuer {

@@ -19,9 +19,7 @@ pub use issuers::{LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
 pub use revoked::LEVEL_OF_REVOCATIONS;
 
 use crate::catalog::validate_topic_name;
-use balsa_common::access::{
-    Issuer, Kind, Mechanism, Names, Operation, Permission, Right, Subject, TokenId, Verifier, ROOT,
-};
+use balsa_access::{Issuer, Kind, Mechanism, Names, Operation, Permission, Right, Subject, TokenId, Verifier, ROOT};
 use balsa_common::ids::Revision;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

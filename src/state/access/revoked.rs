@@ -2,7 +2,7 @@
 
 use super::apply::ensure;
 use super::{Access, AccessFault};
-use balsa_common::access::{AccessChange, TokenId};
+use balsa_access::{AccessChange, TokenId};
 use balsa_common::ids::TimestampMs;
 use balsa_common::level::Level;
 use balsa_common::limits::{LOGOUTS_MAX, USER_LOGOUTS_MAX};
@@ -65,7 +65,8 @@ mod tests {
     use super::super::AccessCommand;
     use super::*;
     use crate::codec::Reader;
-    use balsa_common::access::{AccessChange::*, Operation};
+    use balsa_access::AccessChange::*;
+    use balsa_access::Operation;
 
     /// Every state must survive a snapshot.
     fn fault(access: &mut Access, changes: &[AccessChange]) -> Option<AccessFault> {

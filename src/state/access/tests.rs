@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::codec::Reader;
-use balsa_common::access::{AccessChange, AccessChange::*, Names};
+use balsa_access::AccessChange::*;
+use balsa_access::{AccessChange, Names};
 use balsa_common::level::Level;
 use balsa_common::limits::{ACCESS_BYTES_MAX, RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
 use bytes::{Bytes, BytesMut};

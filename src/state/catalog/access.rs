@@ -52,7 +52,7 @@ mod tests {
     use super::super::tests::Story;
     use super::super::{CatalogCommand, CatalogMachine};
     use super::*;
-    use balsa_common::access::{AccessChange, Issuer, IssuerOptions, Operation, Permission, Right, Subject};
+    use balsa_access::{AccessChange, Issuer, IssuerOptions, Operation, Permission, Right, Subject};
     use balsa_common::level::Level;
     use balsa_group::machine::{Command, StateMachine};
 

@@ -48,8 +48,8 @@ use crate::codec::{put_text, text_len, DecodeError, Reader};
 use balsa_common::ids::{ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
 use balsa_common::level::Level;
 use balsa_common::limits::{ADDRESS_BYTES_MAX, CATALOG_VOTERS_MAX, NODES_MAX, TOPIC_NAME_BYTES_MAX, VERSION_BYTES_MAX};
-use balsa_common::tls::TlsMode;
 use balsa_group::machine::Command;
+use balsa_net::tls::TlsMode;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 

@@ -15,10 +15,10 @@ use super::tests::{commands, genesis, newest, node, of_level_7, topic_id, Story}
 use super::view::{Catalog, CatalogPartition, Change, GroupStanding, Leader, Members, NodeMark};
 use crate::access::AccessCommand;
 use crate::histories::{self, replicas_agree, History, Step};
-use balsa_common::access::AccessChange;
+use balsa_access::AccessChange;
 use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
-use balsa_common::tls::TlsMode;
 use balsa_group::machine::StateMachine;
+use balsa_net::tls::TlsMode;
 use bytes::Bytes;
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};

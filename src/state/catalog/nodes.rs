@@ -10,7 +10,7 @@ use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Members, Node
 use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::limits::{CATALOG_VOTERS_MAX, NODES_MAX, REPLICAS_MAX};
 use balsa_common::results::Rejection;
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

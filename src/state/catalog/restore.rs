@@ -13,7 +13,7 @@ use super::{TopicKind, Zones};
 use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId, Revision, TimestampMs};
 use balsa_common::limits::PARTITIONS_MAX;
 use balsa_common::shared_map::SharedMap;
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -20,8 +20,8 @@ use balsa_common::limits::{
     TOPIC_PARTITIONS_MAX,
 };
 use balsa_common::results::{CommandResult, Rejection};
-use balsa_common::tls::TlsMode;
 use balsa_group::machine::{Applied, EntryStamp, StateMachine};
+use balsa_net::tls::TlsMode;
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ use balsa_common::ids::{Incarnation, NodeId};
 use balsa_common::level::Level;
 use balsa_common::limits::NODES_MAX;
 use balsa_common::results::Rejection;
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 use bytes::{BufMut, BytesMut};
 use std::sync::Arc;
 
@@ -103,7 +103,7 @@ mod tests {
     use super::super::{CatalogCommand, CatalogMachine, NodeRegistration};
     use super::*;
     use crate::access::AccessCommand;
-    use balsa_common::access::{AccessChange, ROOT};
+    use balsa_access::{AccessChange, ROOT};
     use balsa_group::machine::StateMachine;
 
     fn register(id: u32, mode: TlsMode) -> CatalogCommand {

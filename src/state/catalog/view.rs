@@ -23,7 +23,7 @@ use balsa_common::ids::{
 };
 use balsa_common::level::{Level, Program};
 use balsa_common::shared_map::SharedMap;
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use crate::support::secure::Certificates;
 use balsa::common::clock::Clock;
-use balsa::common::tls::{certificates, end_of};
+use balsa::net::tls::{certificates, end_of};
 use std::os::unix::fs::PermissionsExt;
 
 const DAY: u64 = 86_400;

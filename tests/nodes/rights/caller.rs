@@ -2,13 +2,13 @@
 
 use crate::support::secure::{Secure, ADMINISTRATOR, PASSWORD};
 use crate::support::TIMEOUT;
-use balsa::common::access::AccessChange;
-use balsa::common::tls::{certificates, Connector};
+use balsa::access::AccessChange;
 use balsa::common::wire;
 use balsa::kafka::apis::{self, Api};
 use balsa::kafka::client_side::{exchange, Asked};
 use balsa::kafka::codec::Field;
 use balsa::kafka::messages::*;
+use balsa::net::tls::{certificates, Connector};
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::SendRequest;

@@ -8,7 +8,7 @@ use super::caller::Caller;
 use super::rows::user;
 use crate::support::secure::Secure;
 use crate::support::seeds;
-use balsa::common::access::{AccessChange, Names, Operation, Permission, Right, Subject};
+use balsa::access::{AccessChange, Names, Operation, Permission, Right, Subject};
 use balsa::common::wire::etcd::etcdserverpb::{request_op, response_op, watch_request::RequestUnion, *};
 use balsa::common::wire::etcd::mvccpb::KeyValue;
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Users and rights as changes, for tests that need many of them at once.
 
 use crate::support::secure::PASSWORD;
-use balsa::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject};
+use balsa::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject};
 use std::sync::LazyLock;
 
 /// The changes that add a user with the password that all have.

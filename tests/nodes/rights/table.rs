@@ -8,7 +8,7 @@ use super::cases::{self, Case, Outcome, GROUP, TOPIC};
 use super::rows::{right, user};
 use crate::support::admit_heavy;
 use crate::support::secure::{Secure, ADMINISTRATOR};
-use balsa::common::access::AccessChange;
+use balsa::access::AccessChange;
 use balsa::server::service::table::{row_of, TABLE};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

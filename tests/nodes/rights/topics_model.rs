@@ -8,7 +8,7 @@ use super::cases::kafka::{commit, fetch, produce};
 use super::rows::{right, user};
 use crate::support::secure::Secure;
 use crate::support::seeds;
-use balsa::common::access::{AccessChange, Right};
+use balsa::access::{AccessChange, Right};
 use balsa::kafka::apis::{FETCH, METADATA, OFFSET_COMMIT, PRODUCE};
 use balsa::kafka::messages::*;
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};

@@ -3,7 +3,7 @@
 use crate::support::secure::Certificates;
 use crate::support::{self, balsa_with, expect, http, printed, said, wait_for, wait_until, Cluster};
 use balsa::client::{Client, ClientOptions, NewTopic, Tls};
-use balsa::common::tls::{self, Connector, Identity};
+use balsa::net::tls::{self, Connector, Identity};
 use std::fs;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

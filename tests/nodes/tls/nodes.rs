@@ -3,7 +3,7 @@
 use crate::support::secure::{Certificates, Secure};
 use crate::support::{expect, printed, wait_for, Cluster, Node, TIMEOUT};
 use balsa::common::ids::NodeId;
-use balsa::common::tls::Connector;
+use balsa::net::tls::Connector;
 use balsa::peers::{introduce, Introduction};
 use std::fs;
 use std::io::{ErrorKind, Read, Write};

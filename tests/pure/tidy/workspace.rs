@@ -20,6 +20,7 @@ const LAYERS: &[&[&str]] = &[
     &["group", "s3"],
     &["storage", "client", "peers"],
     &["batch", "schema", "oidc"],
+    &["access", "net", "notation"],
     &["common"],
     &["wire"],
 ];

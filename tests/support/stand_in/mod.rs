@@ -21,8 +21,8 @@
 mod notation;
 
 use balsa_batch::{peek, split};
-use balsa_common::tls::{provider, Identity};
 use balsa_common::wire::{self, append_stream_response::Outcome};
+use balsa_net::tls::{provider, Identity};
 use base64::prelude::{Engine, BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
 use bytes::{Buf, Bytes, BytesMut};
 use h2::server::SendResponse;

@@ -6,7 +6,7 @@ use super::super::Client;
 use super::connection::Connection;
 use super::{done, to_any};
 use crate::rule;
-use balsa::common::access::ITERATIONS_ALLOWED;
+use balsa::access::ITERATIONS_ALLOWED;
 use balsa::kafka::errors;
 use balsa::kafka::messages::*;
 use bytes::Bytes;

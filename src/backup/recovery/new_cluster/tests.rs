@@ -3,7 +3,7 @@
 use super::*;
 use crate::recovery::Survivors;
 use crate::verify::verify;
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 use balsa_node::identity::DataDir;
 use balsa_node::stub::stored::{copier, segment, Held, Logs, CONSUMERS, KEYS, ORDERS, TERM};
 use balsa_state::catalog::{CatalogCommand, RecoveryCommand, TopicKind};

@@ -2,7 +2,7 @@
 
 use super::stage::{Plain, Stage};
 use crate::machine::{MachineError, MachineOptions};
-use balsa_common::dial;
+use balsa_net::dial;
 use serde_json::{json, Value};
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The pages of a listing add up to exactly the keys that the user may read.
 
 use super::*;
-use balsa_common::access::{AccessChange, Kind, Operation, Right};
+use balsa_access::{AccessChange, Kind, Operation, Right};
 use balsa_common::wire::etcd::etcdserverpb::{PutRequest, RequestOp};
 use balsa_server::stub::callers::{grant, right};
 use balsa_server::stub::serving::ServingNode;

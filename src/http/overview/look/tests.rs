@@ -1,8 +1,8 @@
 //! What the page is told of nodes, topics and groups, and what a user with few rights is not.
 
 use super::*;
+use balsa_access::AccessChange;
 use balsa_client::Leader;
-use balsa_common::access::AccessChange;
 use balsa_common::ids::{Offset, Term};
 use balsa_common::level::Level;
 use balsa_common::metrics::Failure;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::stub::served::until;
 use crate::stub::stored::genesis;
-use balsa_common::access::{AccessChange, ROOT};
+use balsa_access::{AccessChange, ROOT};
 use balsa_common::level::Level;
 use balsa_server::stub::{at_once, registration, settle, StubNode, ME};
 use balsa_server::tls::stub::{CertificateFile, LASTING};

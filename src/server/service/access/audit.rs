@@ -6,7 +6,7 @@
 use super::caller::{Caller, Identity};
 use super::AccessControl;
 use crate::service::ServiceError;
-use balsa_common::access::{Permission, Refusal, Refusals};
+use balsa_access::{Permission, Refusal, Refusals};
 use balsa_common::ids::Incarnation;
 use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, REFUSALS_MAX, RIGHT_NAME_BYTES_MAX};
 use balsa_common::telemetry::AUDIT;
@@ -227,7 +227,7 @@ impl Drop for PendingCounts<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use balsa_common::access::{Names, Operation};
+    use balsa_access::{Names, Operation};
 
     #[test]
     fn one_caller_leaves_room_for_others_and_all_is_forgotten_after_a_day() {

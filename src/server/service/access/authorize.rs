@@ -7,7 +7,7 @@
 use super::caller::{Identity, Unproven};
 use super::AccessControl;
 use crate::service::{Cause, ServiceError, Target};
-use balsa_common::access::{Kind, Names, Operation, Permission, UNKNOWN_GROUPS};
+use balsa_access::{Kind, Names, Operation, Permission, UNKNOWN_GROUPS};
 use balsa_state::access::Access;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 
 use super::authorize::check;
 use super::AccessControl;
-use balsa_common::access::{Kind, Names, Operation, Permission};
+use balsa_access::{Kind, Names, Operation, Permission};
 use std::sync::Arc;
 
 const USER: &str = "user:";

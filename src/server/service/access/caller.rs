@@ -2,9 +2,9 @@
 
 use super::external::Login;
 use crate::budget::Account;
-use balsa_common::access::TokenId;
-use balsa_common::dial::Channels;
+use balsa_access::TokenId;
 use balsa_common::ids::Revision;
+use balsa_net::dial::Channels;
 use balsa_state::access::Access;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use crate::hop::Hop;
 use crate::router::catalog_of;
 use crate::service::error::at_most;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::{AccessChange, Operation, Permission, Refusals};
+use balsa_access::{AccessChange, Operation, Permission, Refusals};
 use balsa_common::ids::{NodeId, Revision};
 use balsa_common::limits::ACCESS_BYTES_MAX;
 use balsa_common::telemetry::listed;

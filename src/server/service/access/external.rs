@@ -8,7 +8,7 @@ use super::caller::{Credential, Identity, Unproven};
 use super::token::id_of;
 use super::AccessControl;
 use crate::service::{Cause, Service, ServiceError};
-use balsa_common::access::{Issuer, TokenId, UNKNOWN_GROUPS};
+use balsa_access::{Issuer, TokenId, UNKNOWN_GROUPS};
 use balsa_common::ids::TimestampMs;
 use balsa_oidc::{Jwt, TokenError, Verified};
 use balsa_state::access::Access;

@@ -1,6 +1,6 @@
 //! Additional changes implied by the requested ones. They are proposed together, so `apply` needs no rule for them.
 
-use balsa_common::access::{AccessChange, Mechanism, Right, Subject};
+use balsa_access::{AccessChange, Mechanism, Right, Subject};
 use balsa_state::access::Access;
 
 /// What has to go with `changes`, so that an old password stops working and a removed user gains no access.

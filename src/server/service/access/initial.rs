@@ -1,7 +1,7 @@
 //! Turns permissions on in a new cluster, before it serves its first client.
 
 use super::AccessControl;
-use balsa_common::access::{AccessChange, ROOT};
+use balsa_access::{AccessChange, ROOT};
 use slog::{info, warn};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 
 use super::AccessControl;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::{AccessChange, Issuer, Published};
+use balsa_access::{AccessChange, Issuer, Published};
 use balsa_common::ids::Revision;
 use balsa_oidc::TokenFiles;
 use balsa_state::access::AccessFault;

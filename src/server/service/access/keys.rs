@@ -5,7 +5,7 @@
 
 use super::AccessControl;
 use crate::service::{LocalKeys, ServiceError};
-use balsa_common::access::{Kind, Names, Operation, Permission};
+use balsa_access::{Kind, Names, Operation, Permission};
 use balsa_state::keys::{Keys, TxnOperation, TxnRequest};
 use bytes::Bytes;
 use std::collections::BTreeSet;

@@ -10,7 +10,7 @@ use super::AccessControl;
 use crate::arrival::Arrival;
 use crate::budget::{Account, Reservation};
 use crate::service::{Cause, Service, ServiceError};
-use balsa_common::access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
+use balsa_access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
 use balsa_common::background;
 use balsa_common::ids::{GroupId, Revision, TimestampMs};
 use balsa_common::limits::{PASSWORD_BYTES_MAX, TOKEN_MS, TOKEN_MS_MAX};

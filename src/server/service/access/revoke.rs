@@ -3,7 +3,7 @@
 use super::AccessControl;
 use crate::router::catalog_of;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::AccessChange;
+use balsa_access::AccessChange;
 use balsa_state::access::LEVEL_OF_REVOCATIONS;
 use balsa_state::catalog::Catalog;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use super::caller::{Credential, Identity};
 use super::login::verifier_of;
 use super::AccessControl;
 use crate::service::{Cause, Service, ServiceError};
-use balsa_common::access::{Mechanism, Verifier};
+use balsa_access::{Mechanism, Verifier};
 use balsa_common::ids::Revision;
 use base64::prelude::{Engine, BASE64_STANDARD};
 

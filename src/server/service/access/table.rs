@@ -5,7 +5,7 @@
 
 use super::AccessControl;
 use crate::service::ServiceError;
-use balsa_common::access::Kind;
+use balsa_access::Kind;
 
 pub struct Row {
     /// While the rights on this kind are on, a caller must be a user to come further.

@@ -5,7 +5,7 @@
 //! base64url( signature [32] | revision u64 | end u64 | name )
 //! ```
 
-use balsa_common::access::TokenId;
+use balsa_access::TokenId;
 use balsa_common::ids::{Revision, TimestampMs};
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 
 use super::Appends;
 use crate::service::{Cause, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::results::Rejection;
 use balsa_state::catalog::inherits_fences;

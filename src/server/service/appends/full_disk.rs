@@ -5,7 +5,7 @@
 
 use super::Appends;
 use crate::service::{Cause, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::Offset;
 
 impl Appends<'_> {

@@ -4,8 +4,8 @@ use super::records::batch_of;
 use super::requests::first_time;
 use super::{Appends, Conditions, PlainRecord};
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
+use balsa_access::Operation;
 use balsa_client::Receipt;
-use balsa_common::access::Operation;
 use balsa_common::ids::TimestampMs;
 use balsa_state::partition::{
     Action, AppendCommand, Claim, IdempotencyKey, IdempotentCommand, PartitionCommand, RequestId, LEVEL_OF_REQUESTS,

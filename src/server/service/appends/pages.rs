@@ -6,7 +6,7 @@ use super::Appends;
 use crate::coordinator::leader_task::{LeaderTask, Next, Tick};
 use crate::router::CommitMark;
 use crate::service::{Cause, Served, Service, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::GroupId;
 use balsa_common::limits::{ENTRY_BYTES_MAX, OUTCOME_PAGE_LEN};
 use balsa_group::driver::{CommandError, ReadOutcome};

@@ -6,9 +6,9 @@
 use super::Appends;
 use crate::router::Leader;
 use crate::service::{Acknowledgement, AppendRequest, Cause, ReadAnswer, ServiceError, Target};
+use balsa_access::Operation;
 use balsa_batch::{self as batch, BatchBuilder, BatchError, Record, RecordRef};
 use balsa_client::AppendConditions;
-use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, ProducerId, TimestampMs};
 use balsa_common::limits::BATCH_BYTES_MAX;
 use bytes::Bytes;

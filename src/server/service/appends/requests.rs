@@ -8,7 +8,7 @@ use crate::router::RouteError;
 use crate::service::error::at_most;
 use crate::service::indexes::KeyQuery;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{KeyVersion, Offset, TimestampMs};
 use balsa_common::results::{CommandResult, RuleRejection};
 use balsa_group::driver::Committed;

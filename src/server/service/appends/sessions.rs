@@ -3,8 +3,8 @@
 use super::append::check_name;
 use super::Appends;
 use crate::service::{Cause, ServiceError, Target};
+use balsa_access::Operation;
 use balsa_client::Session;
-use balsa_common::access::Operation;
 use balsa_common::ids::TimestampMs;
 use balsa_common::ids::{Offset, ProducerId};
 use balsa_common::limits::{NAMED_SESSION_EXPIRY_MS, SESSION_EXPIRY_MS, SESSION_WINDOW_BATCHES};

@@ -12,7 +12,7 @@ pub use health::{ArchiveFigures, UploadReport};
 use super::{Cause, Service, ServiceError, Target};
 use crate::archive::{is_damage, keys::Note, Folder, Unlisted};
 use crate::router::Router;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::{LogIndex, Offset};
 use balsa_state::catalog::{Tiering, Topic};
 use balsa_state::partition::{Archive, PartitionView, Row};

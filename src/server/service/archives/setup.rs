@@ -4,7 +4,7 @@ use super::Archives;
 use crate::archive::{keys, Bucket};
 use crate::service::error::at_most;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{ClusterId, NodeId};
 use balsa_common::results::Rejection;
 use balsa_state::catalog::{ChangeArchive, ConfigureTopic, KeptSettings, NodeMark, Tiering, LOCATION_BYTES_MAX};

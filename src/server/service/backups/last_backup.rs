@@ -106,7 +106,7 @@ impl Backups<'_> {
 mod tests {
     use super::*;
     use crate::stub::serving::ServingNode;
-    use balsa_common::access::{Kind, Operation};
+    use balsa_access::{Kind, Operation};
     use balsa_storage::disk::sim::SimDisk;
 
     async fn started_on(disk: &SimDisk) -> ServingNode {

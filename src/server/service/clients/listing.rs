@@ -4,7 +4,7 @@ use super::Clients;
 use crate::arrival::Port;
 use crate::budget::{Awaited, ClientName, OpenConnection, OpenConnections, Resource};
 use crate::service::ServiceError;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;

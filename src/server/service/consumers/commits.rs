@@ -6,7 +6,7 @@
 use super::subscribers::TopicPattern;
 use super::{assignment, check_name, is_since, offsets, shard, Claim, ConsumerGroups, GroupError};
 use crate::service::{CatalogRead, ServiceError};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::TopicId;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_state::catalog::{Catalog, Topic};

@@ -3,7 +3,7 @@
 use super::ConsumerGroups;
 use crate::service::queues::QueueStart;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{validate_topic_name, ConfigureGroup, GroupSettings, SettingType, GROUP_SETTINGS};

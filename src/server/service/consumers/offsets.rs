@@ -1,7 +1,7 @@
 //! A consumer group's committed offsets by topic name.
 
 use super::{shard, ConsumerGroups, GroupError, PartitionOffset};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::TopicId;
 use balsa_state::catalog::Catalog;
 use balsa_state::consumers::{ConsumerGroup, OffsetCommit, NO_OFFSET};

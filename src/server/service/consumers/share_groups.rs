@@ -7,7 +7,7 @@ use super::shard::Here;
 use super::{check_name, ConsumerGroups, GroupError, PartitionOffset, CONSUMERS};
 use crate::service::queues::QueueStatus;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::results::Rejection;
 use balsa_group::driver::Leadership;
 use balsa_state::catalog::TopicKind;

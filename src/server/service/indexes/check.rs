@@ -7,7 +7,7 @@
 use super::Indexes;
 use crate::coordinator::leader_task::{LeaderTask, Next, Tick};
 use crate::service::{Served, Service, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::Offset;
 use balsa_state::catalog::{Catalog, IndexCheck, IndexName, Topic, INDEX_CHECKED};
 use futures::future::join_all;

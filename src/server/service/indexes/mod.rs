@@ -22,7 +22,7 @@ pub use lookup::{KeyQuery, KeyRecords};
 
 use super::{Cause, Served, Service, ServiceError, Target};
 use crate::router::Router;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::GroupId;
 use balsa_common::limits::RECORD_KEY_BYTES_MAX;
 use balsa_common::watch;

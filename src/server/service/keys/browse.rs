@@ -2,7 +2,7 @@
 
 use super::{LocalKeys, ResponseSize};
 use crate::service::ServiceError;
-use balsa_common::access::{Names, Operation};
+use balsa_access::{Names, Operation};
 use balsa_state::keys::leases::lock_name;
 use balsa_state::keys::{KeyRange, Keys, RangeRequest, RangeResponse};
 use bytes::Bytes;

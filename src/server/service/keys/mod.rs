@@ -19,7 +19,7 @@ pub use scans::{Reserved, ResponseSize};
 use super::{Agreed, Cause, Service, ServiceError, Traffic};
 use crate::hop::Hop;
 use crate::router::{CommitMark, RouteError, Router, View};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use balsa_common::level::Level;

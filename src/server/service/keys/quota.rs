@@ -9,7 +9,7 @@ use crate::coordinator::TICK;
 use crate::router::CommitMark;
 use crate::service::monitoring::NODE_TIMEOUT;
 use crate::service::{Cause, KeysSize, Service, ServiceError};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
 use balsa_common::memory_limit;

@@ -2,7 +2,7 @@
 
 use super::Mirrors;
 use crate::service::{Cause, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_state::catalog::{inherits_fences, Catalog, MOVED_SETTING};
 use balsa_state::partition::{Guards, MirrorCommand, PartitionMachine, LEVEL_OF_GUARDS};
 use balsa_storage::segments::ReadBatch;

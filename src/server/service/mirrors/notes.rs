@@ -5,7 +5,7 @@
 use super::Mirrors;
 use crate::service::error::at_most;
 use crate::service::ServiceError;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::limits::COMMAND_BYTES_MAX;
 use balsa_state::catalog::{MirrorNotes, NoteKind, NOTE_NAME_BYTES_MAX};
 

@@ -9,7 +9,7 @@ use crate::hop::{GroupOffsets, Holdings};
 use crate::service::consumers::{assigned, INLINE_WALK_BYTES_MAX};
 use crate::service::queues::QueueReports;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::background;
 use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};
 use balsa_group::host::{ReplicaMetrics, Volume};

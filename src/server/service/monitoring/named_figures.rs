@@ -7,7 +7,7 @@
 use super::figures::ANSWER_TIMEOUT;
 use super::Monitoring;
 use crate::service::ConsumerLag;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::{GroupId, ReplicaId};
 use balsa_common::limits::METRICS_NAMED_MAX;
 use balsa_group::host::{ReplicaMetrics, Volume};

@@ -7,7 +7,7 @@ use super::cluster_figures::NODE_TIMEOUT;
 use super::Monitoring;
 use crate::hop::Pong;
 use crate::service::ServiceError;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::memory_limit;
 use futures::future::join_all;

@@ -3,7 +3,7 @@
 
 use super::Monitoring;
 use crate::service::CleanupPolicy;
-use balsa_common::access::{Kind, Names, Operation};
+use balsa_access::{Kind, Names, Operation};
 use balsa_common::ids::{NodeId, Revision};
 use balsa_state::catalog::{NodeMark, Topic, TopicKind};
 use std::collections::BTreeSet;

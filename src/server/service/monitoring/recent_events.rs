@@ -10,7 +10,7 @@ mod faults;
 pub use faults::Fault;
 
 use super::Monitoring;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId, TimestampMs};
 use balsa_state::catalog::Catalog;

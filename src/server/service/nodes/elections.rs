@@ -2,7 +2,7 @@
 
 use super::Nodes;
 use crate::service::{Cause, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
 use balsa_state::catalog::TopicKind;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::{named, unknown_node, Nodes};
 use crate::service::{Cause, Problem, ProblemKind, ServiceError};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_peers::health::{HealthTable, LinkFault};
 use balsa_state::catalog::{Catalog, CatalogCommand, SetDemoted, SettingsChange};

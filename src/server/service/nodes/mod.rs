@@ -18,14 +18,14 @@ use super::error::at_most;
 use super::monitoring::zones;
 use super::{Agreed, Cause, Service, ServiceError, Target};
 use crate::router::{RouteError, Router};
+use balsa_access::Operation;
 use balsa_client::{self as client, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
-use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::Program;
 use balsa_common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
 use balsa_common::results::Rejection;
 use balsa_common::telemetry::{listed, listed_up_to};
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 use balsa_peers::is_address;
 use balsa_state::catalog::{
     balance, check_in_sync_min, Catalog, CatalogCommand, CatalogPartition, Node, NodeMark, NodeRegistration,

@@ -2,7 +2,7 @@
 
 use super::Nodes;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_state::catalog::{CatalogPartition, TopicKind};
 use std::collections::BTreeSet;

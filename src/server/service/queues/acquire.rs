@@ -9,7 +9,7 @@ use super::selection::{Budget, Selection};
 use super::{QueueSettings, Submitted, WorkQueues};
 use crate::service::large::begins_large;
 use crate::service::{Cause, Found, Position, Reservation, ServiceError, Target};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
 use balsa_group::driver::Leadership;

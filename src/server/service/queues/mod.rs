@@ -34,7 +34,7 @@ use super::error::at_most;
 use super::{Agreed, Cause, Service, ServiceError, Target};
 use crate::once_a_minute::OnceAMinute;
 use crate::router::{RouteError, Router};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_common::limits::QUEUE_REASON_BYTES_MAX;
 use balsa_common::results::Rejection;

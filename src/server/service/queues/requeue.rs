@@ -5,7 +5,7 @@
 
 use super::WorkQueues;
 use crate::service::{ServiceError, Target};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset};
 use balsa_state::partition::{Claim, IdempotencyKey, Offered, Settled, Settlement, LEVEL_OF_REQUEUES};
 use balsa_state::proposal::Proposal;

@@ -3,7 +3,7 @@
 use super::WorkQueues;
 use crate::service::consumers::check_name;
 use crate::service::{ServiceError, Target, CONFIRMATIONS_AT_ONCE};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::NodeId;
 use balsa_state::partition::{PartitionView, Span};
 use futures::future::try_join_all;

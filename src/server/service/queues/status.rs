@@ -8,7 +8,7 @@ use super::WorkQueues;
 use crate::hop::{Holdings, QueueProgress, ReplicaQueues};
 use crate::service::consumers::check_name;
 use crate::service::ServiceError;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId, TopicId};
 use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};

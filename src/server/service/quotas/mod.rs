@@ -9,7 +9,7 @@ pub use throttle::QuotaShare;
 
 use super::{Cause, Service, ServiceError};
 use crate::router::Router;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::limits::QUOTA_NAME_BYTES_MAX;
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas};

@@ -11,7 +11,7 @@ use super::{Cause, Service, ServiceError};
 use crate::archive::{Folder, Salvage};
 use crate::hop::ConsumersSummary;
 use crate::router::Router;
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId, Term};
 use balsa_common::telemetry::listed;

@@ -5,8 +5,8 @@ mod survivors;
 use super::*;
 use crate::stub::callers::grant;
 use crate::stub::serving::ServingNode;
+use balsa_access::{AccessChange, Kind};
 use balsa_client::LogPiece;
-use balsa_common::access::{AccessChange, Kind};
 use balsa_common::ids::{TimestampMs, TopicId};
 use balsa_state::catalog::CatalogCommand;
 

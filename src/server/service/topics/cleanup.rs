@@ -6,8 +6,8 @@
 use super::settings::NamedSetting;
 use super::Topics;
 use crate::service::{Cause, ServiceError, Target};
+use balsa_access::{Kind, Operation};
 use balsa_client::{CompactionSettings, NewTopic, Retention, Topic};
-use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset};
 use balsa_state::catalog::{
     self, Catalog, Cleanup, ConfigureTopic, KeptSettings, SettingsChange, TopicSettings, REPLICATION_DEFAULT,

@@ -2,8 +2,8 @@
 
 use super::Topics;
 use crate::service::{Cause, ServiceError, Target};
+use balsa_access::Operation;
 use balsa_batch::OpenBatch;
-use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, LogIndex, Offset};
 use balsa_state::catalog::{Cleanup, ConfigureTopic, KeptSettings};
 use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand};

@@ -3,7 +3,7 @@
 use super::Topics;
 use crate::service::monitoring::zones::single_replica_note;
 use crate::service::{Cause, ServiceError};
-use balsa_common::access::Operation;
+use balsa_access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::limits::TOPIC_PARTITIONS_MAX;
 use balsa_common::telemetry::listed;

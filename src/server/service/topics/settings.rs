@@ -2,11 +2,11 @@
 
 use super::{CleanupPolicy, Topics};
 use crate::service::{Cause, ServiceError};
+use balsa_access::{Kind, Operation};
 use balsa_client::NewTopic;
-use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Revision;
 #[cfg(not(madsim))]
-use balsa_common::units::plain_setting;
+use balsa_notation::units::plain_setting;
 use balsa_state::catalog::{
     check_in_sync_min, listed_settings, ConfigureTopic, SettingsChange, TopicSettingType, TopicSettings,
     INHERITED_RETENTION, INITIAL_PARTITIONS_SETTING, IN_SYNC_MIN, TOPIC_SETTINGS,

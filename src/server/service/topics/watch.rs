@@ -3,8 +3,8 @@
 use super::Topics;
 use crate::router::catalog_of;
 use crate::service::{Cause, Service, ServiceError};
+use balsa_access::{Kind, Operation};
 use balsa_client::{CatalogChange, Leader};
-use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Revision};
 use balsa_state::catalog::{Catalog, CatalogEvent, Change, Node, TopicKind};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::{TransactionError, Transactions, MARKERS_WAIT};
 use crate::service::consumers::GroupError;
 use crate::service::{ServiceError, Target};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::ProducerId;
 use balsa_common::results::TransactionRejection;
 use balsa_group::driver::Leadership;

@@ -20,9 +20,9 @@ use super::consumers::{check_name, Claim, Committed as OffsetOutcome, GroupError
 use super::{Cause, Service, ServiceError, Target};
 use crate::coordinator::Coordinator;
 use crate::router::Router;
+use balsa_access::{Kind, Operation};
 use balsa_batch as batch;
 use balsa_client::{Leader, Receipt};
-use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::ProducerId;
 use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use balsa_common::results::{CommandResult, Rejection, TransactionRejection};

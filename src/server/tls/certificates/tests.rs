@@ -1,7 +1,7 @@
 //! Whom each port takes by which authority, and what a node finds wrong with its own certificate.
 
 use super::*;
-use balsa_common::tls::{Holder, Issued, Span};
+use balsa_net::tls::{Holder, Issued, Span};
 use rustls::server::danger::ClientCertVerifier;
 use TlsMode::{Also, Off, Only};
 

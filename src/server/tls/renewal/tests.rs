@@ -4,7 +4,7 @@ use super::*;
 use crate::stub::{StubNode, ME};
 use crate::tls::stub::{CertificateFile, LASTING};
 use crate::tls::Tls;
-use balsa_common::tls::Span;
+use balsa_net::tls::Span;
 use rustls::pki_types::UnixTime;
 
 const ENDED: Span = Span { from: 0, until: 1_000_000_000 };

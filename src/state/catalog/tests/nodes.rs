@@ -3,9 +3,9 @@
 use super::*;
 use crate::access::AccessCommand;
 use crate::catalog::{RecoveryCommand, TopicKind, LEAP};
-use balsa_common::access::{AccessChange, ROOT};
+use balsa_access::{AccessChange, ROOT};
 use balsa_common::limits::{CATALOG_VOTERS_MAX, REPLICAS_MAX};
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 
 fn remove(node: u32) -> CatalogCommand {
     CatalogCommand::RemoveNode { node: NodeId(node) }

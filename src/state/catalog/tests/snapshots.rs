@@ -4,12 +4,12 @@ use super::*;
 use crate::access::AccessCommand;
 use crate::catalog::{ConfigureTopic, KeptSettings, RecoveryCommand, TopicKind};
 use crate::histories::upgraded;
-use balsa_common::access::AccessChange;
+use balsa_access::AccessChange;
 use balsa_common::limits::{
     ACCOUNT_BYTES_MAX, ADDRESS_BYTES_MAX, GIVEN_UP_MAX, REPLICAS_MAX, SUCCESSIONS_MAX, TOPICS_MAX,
     TOPIC_NAME_BYTES_MAX, VERSION_BYTES_MAX,
 };
-use balsa_common::tls::TlsMode;
+use balsa_net::tls::TlsMode;
 
 impl Story {
     /// Applies commands that must be done.

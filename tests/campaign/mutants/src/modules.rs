@@ -86,7 +86,12 @@ pub const MODULES: [Module; 35] = [
     outer("machine", &["src/client/machine/"], "client::machine::"),
     outer("peers", &["src/peers/"], "peers::"),
     Module { name: "client", paths: &["src/client/"], unit_tests: "client::", suites: OF_CLIENTS },
-    Module { name: "common", paths: &["src/common/"], unit_tests: "", suites: OF_CLIENTS },
+    Module {
+        name: "common",
+        paths: &["src/common/", "src/access/", "src/net/", "src/notation/"],
+        unit_tests: "",
+        suites: OF_CLIENTS,
+    },
     settings("cli/start", &["src/cli/start.rs", "src/cli/up.rs", "src/cli/local/"], "cli::"),
     Module { name: "terminal", paths: &["src/terminal/"], unit_tests: "terminal::", suites: &[Unit, Transcripts] },
     Module { name: "records", paths: &["src/records/"], unit_tests: "records::", suites: &[Unit, Transcripts] },

@@ -3,7 +3,7 @@
 use super::*;
 use crate::stub::at_once;
 use crate::stub::callers::right;
-use balsa_common::access::{Right, ROOT};
+use balsa_access::{Right, ROOT};
 use balsa_common::ids::{NodeId, Revision, TimestampMs};
 
 fn assign(user: &str, role: &str) -> AccessChange {
@@ -162,8 +162,8 @@ async fn each_cluster_draws_its_own_secret_with_its_first_user() {
 
 #[tokio::test]
 async fn a_password_that_is_changed_or_deleted_for_one_mechanism_stops_working_for_the_other() {
-    use balsa_common::access::Mechanism::{Sha256, Sha512};
-    use balsa_common::access::Verifier;
+    use balsa_access::Mechanism::{Sha256, Sha512};
+    use balsa_access::Verifier;
     let set = |mechanism, salt: &str| {
         AccessChange::SetVerifier("ann".into(), Verifier::from_salted_password(mechanism, b"", salt.as_bytes(), 4_096))
     };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::stub::callers::right;
-use balsa_common::access::Right;
+use balsa_access::Right;
 
 #[tokio::test]
 async fn each_switch_guards_its_own_kinds_and_either_guards_administration() {

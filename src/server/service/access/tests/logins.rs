@@ -7,7 +7,7 @@ use crate::service::access::token::Token;
 use crate::stub::callers::client;
 use crate::stub::{at_once, StubNode, ME};
 use crate::tls::Tls;
-use balsa_common::access::Mechanism;
+use balsa_access::Mechanism;
 use balsa_common::ids::{LogIndex, Revision, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::watch;

@@ -10,7 +10,7 @@ use crate::arrival::Proof;
 use crate::service::{Service, ServiceError};
 use crate::stub::callers::grant;
 use crate::stub::serving::ServingNode;
-use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_access::{AccessChange, Kind, Operation};
 use balsa_common::ids::GroupId;
 use AccessChange::{AddRole, AddUser, SwitchKeys, SwitchRest};
 

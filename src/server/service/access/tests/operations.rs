@@ -266,7 +266,7 @@ async fn the_permission_for_backups_reaches_neither_users_nor_the_entries_of_the
 #[tokio::test]
 async fn all_of_the_cluster_without_alter_allows_no_backup() {
     let alter = crate::stub::callers::right("ann", Operation::Alter, Kind::Cluster, "*");
-    let denied = AccessChange::Grant(balsa_common::access::Right { denies: true, ..alter });
+    let denied = AccessChange::Grant(balsa_access::Right { denies: true, ..alter });
     let (_stub, target, ann) = ann_with([grant("ann", Operation::All, Kind::Cluster, "*"), denied]).await;
     needs("backup cluster", ann.backups().copy_log(target.group(), LogPiece::Oldest));
 }

@@ -5,7 +5,7 @@ use super::share;
 use crate::service::consumers::assignment::{encode_assignment, encode_subscription};
 use crate::service::consumers::ConsumerGroups;
 use crate::service::consumers::{check_name, GroupDescription, GroupError};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::TopicId;
 use balsa_state::catalog::Catalog;
 use balsa_state::consumers::{ConsumerGroup, Member, Subscriber, Subscribers, TopicPartition};

@@ -21,7 +21,7 @@ pub(super) use live::LiveGroup;
 use super::events::{Event, Who};
 use super::shard::Here;
 use super::{check_name, Claim, ConsumerGroups, GroupError};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_state::consumers::{ConsumerGroup, Consumers, ConsumersCommand, Subscriber};
 use balsa_state::consumers::{SubscriberChange, TopicPartition};

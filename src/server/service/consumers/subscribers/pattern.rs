@@ -3,7 +3,7 @@
 use super::re2;
 use crate::service::consumers::ConsumerGroups;
 use crate::service::consumers::GroupError;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::background;
 use balsa_common::ids::TopicId;
 use balsa_common::limits::TOPIC_PATTERN_BYTES_MAX;

@@ -8,7 +8,7 @@ use crate::service::consumers::shard::Here;
 use crate::service::consumers::ConsumerGroups;
 use crate::service::consumers::GroupError;
 use crate::service::ServiceError;
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_state::catalog::Catalog;
 use balsa_state::consumers::TopicPartition;
 use balsa_state::consumers::{ConsumersCommand, Subscriber, SubscriberChange, Subscribers};

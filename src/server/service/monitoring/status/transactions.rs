@@ -4,7 +4,7 @@
 
 use crate::service::monitoring::Monitoring;
 use crate::service::{Problem, ProblemKind};
-use balsa_common::access::{Kind, Operation};
+use balsa_access::{Kind, Operation};
 use balsa_common::ids::ProducerId;
 use balsa_group::replica::Role;
 use balsa_state::catalog::Catalog;

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::stub::callers::{grant, right};
-use balsa_common::access::AccessChange;
-use balsa_common::access::Operation::{AlterConfigs, Read, Write};
+use balsa_access::AccessChange;
+use balsa_access::Operation::{AlterConfigs, Read, Write};
 
 const PERMISSIONS: [(Operation, Kind, &str); 3] =
     [(AlterConfigs, Kind::Group, "g"), (Write, Kind::Topic, "dead"), (Read, Kind::Topic, "t")];

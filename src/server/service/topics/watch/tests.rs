@@ -4,7 +4,7 @@ use super::*;
 use crate::stub::callers::{grant, KEYS};
 use crate::stub::serving::ServingNode;
 use crate::stub::{genesis, settle, StubNode};
-use balsa_common::access::AccessChange;
+use balsa_access::AccessChange;
 use balsa_common::ids::{GroupId, NodeId, Term};
 use balsa_common::level::Level;
 use balsa_common::limits::CATALOG_EVENTS_MAX;

@@ -1,10 +1,10 @@
 //! One ACL entry: it allows or denies a subject an operation on a set of resources.
 
 use super::Names;
-use crate::ids::NodeId;
-use crate::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
-use crate::wire;
-pub use crate::wire::permission::{Kind, Operation};
+use balsa_common::ids::NodeId;
+use balsa_common::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
+use balsa_common::wire;
+pub use balsa_common::wire::permission::{Kind, Operation};
 use bytes::Bytes;
 use std::fmt;
 use std::str::FromStr;

@@ -2,7 +2,7 @@
 //!
 //! As in Kafka, passwords are compared byte for byte, without normalization.
 
-use crate::wire;
+use balsa_common::wire;
 use bytes::Bytes;
 use ring::{digest, hmac, pbkdf2};
 use std::num::NonZeroU32;

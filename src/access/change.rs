@@ -1,11 +1,9 @@
 //! Changes to users, roles and permissions. Decoding a change performs all stateless validation.
 
 use super::{check_name, Issuer, Mechanism, Right, Verifier, ITERATIONS};
-use crate::ids::TimestampMs;
-use crate::wire::{
-    self,
-    access_change::{Change, Logout, Membership, SetVerifier},
-};
+use balsa_common::ids::TimestampMs;
+use balsa_common::wire;
+use balsa_common::wire::access_change::{Change, Logout, Membership, SetVerifier};
 use std::fmt;
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 //! Such an address is `node-ID@HOST:PORT`, where `HOST:PORT` is the peer port of the relay. The dialer begins with a preamble
 //! that names the node. Simulated gRPC carries no bytes, so there a relay has a port for each node instead.
 
-use crate::ids::NodeId;
+use balsa_common::ids::NodeId;
 
 /// The preamble's first byte. No other protocol of the peer port begins with it.
 pub const FIRST_BYTE: u8 = 1;

@@ -1,9 +1,9 @@
 //! Whom a connector trusts, what an authority issues, and when a connection may go without TLS.
 
 use super::*;
-use crate::clock::Clock;
 use crate::dial::{self, Stream};
-use crate::watch;
+use balsa_common::clock::Clock;
+use balsa_common::watch;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::io::{self, ErrorKind};

@@ -4,8 +4,8 @@
 //! A time without a zone is UTC on a server. On the command line it is refused if the machine's zone would give it another
 //! meaning. Other ambiguous input is refused with a suggestion.
 
-use crate::clock::Clock;
-use crate::ids::TimestampMs;
+use balsa_common::clock::Clock;
+use balsa_common::ids::TimestampMs;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};

@@ -1,11 +1,11 @@
 //! The settings of an identity provider. Its users are named `ISSUER:USER`.
 
 use super::check_name;
-use crate::ids::Revision;
-use crate::limits::ISSUER_GROUPS_BYTES_MAX;
-use crate::telemetry::listed;
-use crate::wire;
-pub use crate::wire::issuer::{GroupRole, Options as IssuerOptions, Published};
+use balsa_common::ids::Revision;
+use balsa_common::limits::ISSUER_GROUPS_BYTES_MAX;
+use balsa_common::telemetry::listed;
+use balsa_common::wire;
+pub use balsa_common::wire::issuer::{GroupRole, Options as IssuerOptions, Published};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;

@@ -2,7 +2,7 @@
 
 use super::messages::{of_stream, speaks_none, NO_NODE};
 use super::{provider, Identity, Subject, Unfit};
-use crate::watch;
+use balsa_common::watch;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_name, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};

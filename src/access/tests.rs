@@ -1,9 +1,9 @@
 //! Which names a right covers, which operations it implies, and what can't be granted or kept.
 
 use super::*;
-use crate::ids::NodeId;
-use crate::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
-use crate::wire;
+use balsa_common::ids::NodeId;
+use balsa_common::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
+use balsa_common::wire;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::Bytes;
 use Operation::{All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};

@@ -133,7 +133,8 @@ impl Service<Uri> for Route {
         if let Some(login) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(login.clone());
         }
-        let failed = move |error| format!("the proxy {} failed: {}", proxy.uri(), crate::telemetry::chain(&error));
+        let failed =
+            move |error| format!("the proxy {} failed: {}", proxy.uri(), balsa_common::telemetry::chain(&error));
         tunnel.call(server).map_err(failed).err_into().boxed()
     }
 }

@@ -3,7 +3,7 @@
 //! Otherwise an unauthenticated client that connected earlier would be trusted as a peer indefinitely.
 
 use crate::isolation::Socket;
-use crate::watch;
+use balsa_common::watch;
 use futures::future::{BoxFuture, FutureExt};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
