@@ -54,8 +54,8 @@ pub use {balsa_access as access, balsa_common as common, balsa_net as net};
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use {
-    balsa_backup as backup, balsa_kafka as kafka, balsa_listener as listener, balsa_node as node,
-    balsa_server as server,
+    balsa_archive as archive, balsa_backup as backup, balsa_kafka as kafka, balsa_listener as listener,
+    balsa_node as node, balsa_server as server,
 };
 #[cfg(all(feature = "server", not(madsim)))]
 #[doc(hidden)]

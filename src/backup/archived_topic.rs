@@ -1,12 +1,12 @@
 //! Finds topics in an archive without their cluster, and reads one as if it were in a backup. It only reads from the bucket.
 
 use super::{BackedUpPartition, BackedUpTopic, Backup};
+use balsa_archive::keys::{parse_id, Note};
+use balsa_archive::{Bucket, Folder, Manifest};
 use balsa_common::ids::{ClusterId, GroupId, LogIndex, Offset, TimestampMs, TopicId};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, TOPIC_PARTITIONS_MAX};
 use balsa_group::machine::StateMachine;
 use balsa_node::log_copy::RecoveryError;
-use balsa_server::archive::keys::{parse_id, Note};
-use balsa_server::archive::{Bucket, Folder, Manifest};
 use balsa_state::catalog::{Topic, TopicSettings, REPLICATION_DEFAULT};
 use balsa_state::loss::Ending;
 use balsa_state::partition::Row;

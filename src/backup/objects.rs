@@ -1,10 +1,10 @@
 //! Rebuilds an archived object from the backups that have its entries.
 
 use super::list::{backups_in, Backup, ListedLog};
+use balsa_archive::ObjectBuilder;
 use balsa_common::ids::GroupId;
 use balsa_group::rebuild::Rebuilding;
 use balsa_node::log_copy::{Copier, RecoveryError};
-use balsa_server::archive::ObjectBuilder;
 use balsa_state::partition::Row;
 use balsa_state::Machine;
 use balsa_storage::segments::SegmentSource;

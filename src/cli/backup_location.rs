@@ -1,9 +1,9 @@
 //! Where backups are stored: a local directory, or `s3://bucket/path`.
 
 use super::local::folder;
+use balsa_archive::Bucket;
 use balsa_node::log_copy::{Copier, CopySizes};
 use balsa_s3::{self as s3, S3Disk, Settings};
-use balsa_server::archive::Bucket;
 use balsa_terminal::exit::Failure;
 use clap::builder::TypedValueParser;
 use clap::{Args, ValueEnum};

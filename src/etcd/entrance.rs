@@ -6,6 +6,7 @@
 use super::errors::{refusal, timed_out, to_status};
 use super::feed::Feed;
 use super::EtcdService;
+use balsa_budget::Port;
 use balsa_common::limits::KEYS_REQUEST_BYTES_MAX;
 use balsa_common::wire::etcd::{
     etcdserverpb::{
@@ -15,7 +16,6 @@ use balsa_common::wire::etcd::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use balsa_server::arrival::Port;
 use balsa_server::hop::Hops;
 use balsa_server::rpc::deadline::Expiry;
 use balsa_server::rpc::transport::{self, Answer, Failure, Request, Routes};

@@ -18,12 +18,12 @@ use super::feed::{Feed, News, Subscription};
 use super::outlet::STALL_MAX;
 use super::{header, EtcdService};
 use balsa_access::Operation;
+use balsa_budget::{Reservation, SMALL_CLAIM_BYTES};
 use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_INLINE_VISITS_MAX, REQUEST_BYTES_MAX};
 use balsa_common::wire::etcd::etcdserverpb::{
     watch_create_request::FilterType, watch_request::RequestUnion, watch_server::Watch, ResponseHeader,
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use balsa_server::budget::{Reservation, SMALL_CLAIM_BYTES};
 use balsa_server::rpc::streaming::{self, Outgoing};
 use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, LocalKeys, Reserved, ResponseSize, ServiceError};

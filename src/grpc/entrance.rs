@@ -1,6 +1,7 @@
 //! Registers the services of `balsa.v1` behind the shared gRPC entry point.
 
 use super::GrpcService;
+use balsa_budget::Port;
 use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_common::limits::{RECORDS_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
 #[cfg(not(madsim))]
@@ -16,7 +17,6 @@ use balsa_common::wire::{
     quotas_server::QuotasServer, records_server::RecordsServer, topics_server::TopicsServer,
     transactions_server::TransactionsServer,
 };
-use balsa_server::arrival::Port;
 use balsa_server::rpc::deadline::Expiry;
 use balsa_server::rpc::errors::CallError;
 #[cfg(not(madsim))]

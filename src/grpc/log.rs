@@ -2,6 +2,7 @@
 
 use super::{encode, GrpcService};
 use balsa_access::{Kind, Operation};
+use balsa_budget::Reservation;
 use balsa_client::connections::{FREE_SPACE_HEADER, PURGE_HEADER};
 use balsa_client::{Bookmark, ReadFrom};
 use balsa_common::ids::{Offset, TimestampMs};
@@ -13,7 +14,7 @@ use balsa_server::rpc::streaming;
 use balsa_server::rpc::Reply;
 use balsa_server::service::{
     Acknowledgement, AppendRequest, BatchRange, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer,
-    ReadRequest, Reservation, Served, Service, ServiceError, Target,
+    ReadRequest, Served, Service, ServiceError, Target,
 };
 use balsa_state::catalog::QuotaKind;
 use balsa_storage::segments::ReadBatch;

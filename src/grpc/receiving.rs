@@ -3,16 +3,16 @@
 //! The transport's decoder cannot do that. It also keeps the buffer of a stream's largest message until the stream closes,
 //! so 100 idle producers would keep 1.6 GB. Simulated messages are values, and do not come through here.
 
+use balsa_budget::{Awaited, Port, Reservation};
 use balsa_client::connections::THROTTLE_NOTICES_HEADER;
 use balsa_common::limits::{RECORDS_MESSAGE_BYTES_MAX, SMALL_BYTES_MAX};
 use balsa_common::wire::AppendStreamRequest;
-use balsa_server::arrival::{Arrival, Port};
-use balsa_server::budget::Awaited;
+use balsa_server::arrival::Arrival;
 use balsa_server::rpc::elements::RequestType;
 use balsa_server::rpc::request_size::{message_len, NOT_COMPRESSED, PREFIX_LEN};
 use balsa_server::rpc::transport::{self, Answer, Failure, Request};
 use balsa_server::rpc::Handler;
-use balsa_server::service::{Cause, QuotaShare, Reservation, Service, ServiceError, Traffic};
+use balsa_server::service::{Cause, QuotaShare, Service, ServiceError, Traffic};
 use balsa_state::catalog::QuotaKind;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};

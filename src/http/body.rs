@@ -1,9 +1,9 @@
 //! Receives a request's body, within limits of size, time and the node's memory.
 
 use axum::body::{Body, HttpBody};
+use balsa_budget::{Awaited, Reservation};
 use balsa_registry::{Code, RegistryError};
-use balsa_server::budget::Awaited;
-use balsa_server::service::{Reservation, Service, Traffic};
+use balsa_server::service::{Service, Traffic};
 use futures::StreamExt;
 use http_body_util::BodyDataStream;
 use std::time::Duration;

@@ -116,7 +116,7 @@ pub(super) async fn get(State(shared): State<Arc<Shared>>, head: Parts) -> Resul
 /// It counts against the node's memory until the socket has taken it.
 struct ReservedValue {
     value: Bytes,
-    _room: Option<balsa_server::service::Reservation>,
+    _room: Option<balsa_budget::Reservation>,
 }
 
 impl AsRef<[u8]> for ReservedValue {

@@ -9,10 +9,11 @@ use axum::http::header::{HeaderName, ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTE
 use axum::http::request::Parts;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use balsa_budget::Reservation;
 use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::errors::http_status;
-use balsa_server::service::{Cause, Reservation, Service, ServiceError};
+use balsa_server::service::{Cause, Service, ServiceError};
 use futures::StreamExt;
 use serde_json::json;
 use std::convert::Infallible;

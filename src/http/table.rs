@@ -3,15 +3,16 @@
 //! `tests/nodes/monitoring` checks that `docs/monitoring.md` lists the same metrics. They follow the Prometheus
 //! conventions: base units, few labels, and the suffix `_total` on counters, which the encoder adds.
 
+use balsa_budget::{Pressure, ResourceUsage};
 use balsa_common::clock::Clock;
 use balsa_common::ids::{NodeId, TimestampMs};
 use balsa_common::metrics::{self, Cause, Durations, Failure, KeyOperation, KeyRequests, Metrics, Requests};
 use balsa_common::usage::Usage;
 use balsa_group::driver::DriverStatus;
-use balsa_server::budget::{Pressure, ResourceUsage};
+use balsa_monitoring::figures::{NamedFigures, TopicHere};
 use balsa_server::service::archives::ArchiveFigures;
 use balsa_server::service::mirrors::MirrorFigures;
-use balsa_server::service::{Figures, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
+use balsa_server::service::{Figures, PartitionFigures, PeerTiming};
 use balsa_state::partition::Unaccepted;
 use prometheus_client::encoding::{prometheus_text, text, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};

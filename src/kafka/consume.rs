@@ -7,11 +7,10 @@ use super::leader_epochs::{to_epoch, to_term};
 use super::messages::*;
 use super::{number, offset, Handlers};
 use balsa_access::Operation;
+use balsa_budget::Reservation;
 use balsa_common::ids::{Offset, Term, TimestampMs};
 use balsa_common::results::Rejection;
-use balsa_server::service::{
-    CatalogRead, Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE,
-};
+use balsa_server::service::{CatalogRead, Cause, Found, Position, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use futures::future::join_all;
 use std::cmp::Reverse;
 use std::future::Future;

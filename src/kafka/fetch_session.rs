@@ -8,8 +8,8 @@ use super::errors::{FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, NON
 use super::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, RecordsTopic};
 use super::topic_ref::RECORDS_BY_ID;
 use super::Handlers;
+use balsa_budget::Reservation;
 use balsa_common::limits::PARTITIONS_MAX;
-use balsa_server::service::Reservation;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::PoisonError;

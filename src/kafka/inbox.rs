@@ -6,7 +6,8 @@
 //! Times are on a clock that runs only during those waits. A slow network therefore makes no request old.
 
 use super::connection::{next_len, read_whole};
-use balsa_server::service::{Reservation, Service};
+use balsa_budget::Reservation;
+use balsa_server::service::Service;
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn, Future};

@@ -9,8 +9,8 @@
 use super::codec::{memory_of, Field};
 use super::connection::{End, Header};
 use super::Handlers;
-use balsa_server::budget::SMALL_CLAIM_BYTES;
-use balsa_server::service::{Reservation, ServiceError};
+use balsa_budget::{Reservation, SMALL_CLAIM_BYTES};
+use balsa_server::service::ServiceError;
 use bytes::Bytes;
 use std::sync::PoisonError;
 

@@ -6,7 +6,8 @@
 use super::connection::{Caller, Header};
 use super::messages::{FetchRequest, FetchResponse};
 use super::Handlers;
-use balsa_server::service::{Reservation, Service};
+use balsa_budget::Reservation;
+use balsa_server::service::Service;
 use balsa_state::catalog::QuotaKind;
 use bytes::Bytes;
 use std::time::Duration;

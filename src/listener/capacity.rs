@@ -9,9 +9,9 @@
 //! in the listen queue too. Excess connections and spare places each take at most a quarter of the reserve.
 
 use super::unauthenticated::Unauthenticated;
+use balsa_budget::{Account, ClientName, OpenConnection, OpenConnections, Port, SparePlaces};
 use balsa_common::limits::CLIENT_STALL_MS_MAX;
-use balsa_server::arrival::{Arrival, NamedListener, Port, Proof};
-use balsa_server::budget::{Account, ClientName, OpenConnection, OpenConnections, SparePlaces};
+use balsa_server::arrival::{Arrival, NamedListener, Proof};
 use rustix::process::{getrlimit, Resource};
 use socket2::{SockRef, TcpKeepalive};
 use std::cmp::Reverse;

@@ -1,11 +1,13 @@
 //! The simulated server. gRPC does not use TCP there, so gRPC and Kafka have separate listeners, and there is no HTTP.
 
 use super::{relay, Protocols, Role};
+use balsa_budget::Port;
 use balsa_common::ids::NodeId;
 use balsa_grpc as grpc;
 use balsa_kafka::Kafka;
 use balsa_net::relay::SIMULATED_PORTS_FROM;
-use balsa_server::arrival::{simulated::proof_of, Arrival, Port, Proof};
+use balsa_server::arrival::simulated::proof_of;
+use balsa_server::arrival::{Arrival, Proof};
 use balsa_server::hop::Hop;
 use balsa_server::rpc::Entrance;
 use futures::future::join_all;

@@ -6,9 +6,9 @@ mod surveys;
 mod upgrades;
 
 use super::*;
+use balsa_budget::Port::{self, Clients, Nodes};
 use balsa_net::dial::{self, Stream};
 use balsa_net::tls::Connector;
-use balsa_server::arrival::Port::{self, Clients, Nodes};
 use balsa_server::stub::serving::{once_answered, ServingNode};
 use balsa_server::stub::ME;
 use balsa_server::tls::stub::{CertificateFile, LASTING};

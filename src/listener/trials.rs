@@ -8,10 +8,10 @@
 use super::frames::PREFACE;
 use super::stream::{poll_first_byte, Stream};
 use super::unauthenticated::Unauthenticated;
+use balsa_budget::{Awaited, OpenConnections, Port, Registration};
 use balsa_common::limits::{HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX, STRANGER_MS_MAX};
 use balsa_common::metrics::Metrics;
-use balsa_server::arrival::{Arrival, Port};
-use balsa_server::budget::{Awaited, OpenConnections, Registration};
+use balsa_server::arrival::Arrival;
 use balsa_server::tls::{Certificates, PlainClient};
 use futures::future::BoxFuture;
 use futures::FutureExt;

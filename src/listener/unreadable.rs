@@ -1,7 +1,7 @@
 //! Logs clients that send malformed requests, since they only see their connection close. Clients retry, so each is
 //! logged at most once a minute.
 
-use balsa_server::arrival::Port;
+use balsa_budget::Port;
 use balsa_server::once_a_minute::OnceAMinute;
 use slog::{warn, Logger};
 use std::io;

@@ -4,9 +4,9 @@
 //! does not finish quickly is interrupted, and begins again in the second. A job also stops when its caller has gone.
 
 use super::error::{Code, Result};
+use balsa_budget::{Account, Budget};
 use balsa_common::background;
 use balsa_schema::Interrupt;
-use balsa_server::budget::{Account, Budget};
 use balsa_server::service::Service;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};

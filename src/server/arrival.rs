@@ -2,8 +2,8 @@
 //!
 //! The listener records them for each connection. `AccessControl::enter` uses them to authenticate the caller.
 
-use crate::budget::Account;
 use crate::service::Unproven;
+use balsa_budget::{Account, Port};
 use balsa_net::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,13 +14,6 @@ use tokio::sync::mpsc;
 /// Streams of one HTTP/2 connection that may wait for memory. Each leaves a quarter of the connection's window unread, so
 /// four would block the streams whose memory they wait for.
 const WAITING_STREAMS_MAX: usize = 2;
-
-/// One of a node's two ports.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Port {
-    Clients,
-    Nodes,
-}
 
 /// A client port beside the default one.
 #[derive(Debug)]

@@ -3,9 +3,7 @@
 //! [`service`] authorizes and executes operations, [`router`] finds leaders, and [`hop`] forwards requests to other nodes.
 //! The protocols are the crates above this one; [`rpc`] has what they share. This crate opens no port and no data directory.
 
-pub mod archive;
 pub mod arrival;
-pub mod budget;
 pub mod coordinator;
 pub mod event_loops;
 pub mod hop;

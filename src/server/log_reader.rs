@@ -6,8 +6,8 @@
 //! Only the state's start offset means *trimmed*. A replica that began at a snapshot lacks such records until it has
 //! caught up, and a reader from the start would silently miss them. Such a replica catches up before it answers.
 
-use super::archive::Wanted;
 use super::router::Router;
+use balsa_archive::Wanted;
 use balsa_batch::OpenBatch;
 use balsa_common::ids::{GroupId, Offset, TimestampMs};
 use balsa_group::driver::{CommandError, ReadOutcome};

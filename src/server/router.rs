@@ -2,10 +2,15 @@
 //!
 //! The router forwards a command over at most one hop, and never interprets it. It retries a command that definitely
 //! did not happen until a deadline. It never retries one that may have happened.
+//!
+//! `tiers` and `census` connect the local replicas with the archive.
 
-use crate::archive::Buckets;
+mod census;
+mod tiers;
+
 use crate::hop::{forward_command, Hops};
 use crate::tls::Tls;
+use balsa_archive::Buckets;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term};
 use balsa_common::level::Level;
 use balsa_common::results::CommandResult;

@@ -1,17 +1,16 @@
 //! Gathers the status of the cluster and of consumer groups from all nodes, for both gRPC and the web page.
 
-mod problems;
-
 use super::hop::{Hop, LISTING_BYTES_MAX};
 use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
 use super::service::queues::{GroupQueues, QueueStatus};
-use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
+use super::service::{KeysSize, Scope, Service, ServiceError, StatusReport};
 use super::tls;
 use balsa_access::Operation;
 use balsa_client::{ClusterStatus, NodeState, NodeStatus};
 use balsa_common::ids::NodeId;
 use balsa_common::metrics::Failure;
 use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
+use balsa_monitoring::problem::{of_peer, Problem, Severity};
 use balsa_state::consumers::AT_LOG_START;
 use std::sync::Arc;
 use std::sync::{Mutex, PoisonError};
@@ -107,7 +106,7 @@ pub async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<
     reports.tls.append(&mut status.tls);
     reports.keys = reports.keys.or(status.keys);
     reports.work.append(&mut status.work);
-    let report = StatusReport { problems: problems::of_peer(&status), status: status.into() };
+    let report = StatusReport { problems: of_peer(&status), status: status.into() };
     let unreached = report.status.nodes.iter().filter(|node| node.state != NodeState::Up);
     reports.unreached.extend(unreached.map(|node| (hop.node(), node.id)));
     Some(report)

@@ -6,6 +6,7 @@
 //! A directory's identity is written last. No node accepts a directory without one, so an interrupted run leaves
 //! nothing that can start.
 
+use balsa_archive::{Folder, Salvage};
 use balsa_common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ReplicaId, Term, TimestampMs, TopicId};
 use balsa_common::level::Level;
 use balsa_group::host::dir_name;
@@ -17,7 +18,6 @@ use balsa_node::log_copy::copy::{Handover, LogCopy};
 use balsa_node::log_copy::state::for_new_history;
 use balsa_node::log_copy::{Copier, RecoveryError, StoredLog, StoredState};
 use balsa_node::members::bootstrap;
-use balsa_server::archive::{Folder, Salvage};
 use balsa_state::catalog::{Catalog, CatalogPartition, Members, Restart};
 use balsa_state::consumers::Consumers;
 use balsa_state::loss::{account, with_absent, Absent, Ending};

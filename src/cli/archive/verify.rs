@@ -1,12 +1,12 @@
 //! `balsa verify --archive` and `balsa archive repair`: the leaders read every object, and this command rebuilds damaged ones.
 
 use crate::backup_location::StoreArgs;
+use balsa_archive::Bucket;
 use balsa_backup::copying::copy_failed;
 use balsa_backup::rebuild_object;
 use balsa_client::Client;
 use balsa_common::wire::internal::VerifiedObject;
 use balsa_node::log_copy::Copier;
-use balsa_server::archive::Bucket;
 use balsa_state::partition::Row;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{bytes_text, clear, counted, show};

@@ -19,9 +19,10 @@ mod watches;
 mod websocket;
 
 use super::Etcd;
+use balsa_budget::Port;
 use balsa_common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest};
 use balsa_common::wire::etcd::DESCRIPTORS;
-use balsa_server::arrival::{Arrival, Port, Proof};
+use balsa_server::arrival::{Arrival, Proof};
 use balsa_server::hop::Hops;
 use balsa_server::rpc::transport::Routes;
 use balsa_server::rpc::Entrance;

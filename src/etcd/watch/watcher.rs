@@ -1,8 +1,8 @@
 //! One watch, and the events of its next response.
 
+use balsa_budget::Reservation;
 use balsa_common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX};
 use balsa_common::wire::etcd::mvccpb::{event::EventType, Event};
-use balsa_server::budget::Reservation;
 use balsa_server::service::ResponseSize;
 use balsa_state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;

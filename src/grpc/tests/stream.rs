@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::entrance::routes;
+use balsa_budget::Port;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_group::driver::DriverRequest;
-use balsa_server::arrival::Port;
 use balsa_server::rpc::Entrance;
 use balsa_server::stub::replica;
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::entrance::routes;
-use balsa_server::arrival::Port;
+use balsa_budget::Port;
 use balsa_server::rpc::Entrance;
 use bytes::Bytes;
 use http_body::Frame;

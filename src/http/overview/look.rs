@@ -7,9 +7,10 @@ use balsa_common::ids::NodeId;
 use balsa_common::level::Program;
 use balsa_common::metrics::Durations;
 use balsa_common::wire;
-use balsa_server::service::{
-    ClusterFigures, EventKind, Problem, ProblemKind, RecentEvent, Service, Severity, TopicFigures, TopicPlacement,
-};
+use balsa_monitoring::events::{EventKind, RecentEvent};
+use balsa_monitoring::figures::{ClusterFigures, TopicFigures};
+use balsa_monitoring::problem::{Problem, ProblemKind, Severity};
+use balsa_server::service::{Service, TopicPlacement};
 use balsa_server::survey::{self, Survey};
 use balsa_state::catalog::NodeMark;
 use serde_json::{json, Value};

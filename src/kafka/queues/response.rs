@@ -4,9 +4,10 @@ use super::{by_topic, PartitionKey};
 use crate::codec::Batches;
 use crate::errors::*;
 use crate::messages::*;
+use balsa_budget::Reservation;
 use balsa_common::results::Rejection;
 use balsa_server::service::queues::{AckOutcome, Acquired};
-use balsa_server::service::{Cause, Reservation, ServiceError};
+use balsa_server::service::{Cause, ServiceError};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -6,9 +6,10 @@ use crate::client_side::exchange;
 use crate::one_address::read_caller;
 use crate::KafkaOptions;
 use balsa_access::{AccessChange, Kind, Operation};
+use balsa_budget::Port;
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_listener::stub::{link, Ports};
-use balsa_server::arrival::{Port, Proof};
+use balsa_server::arrival::Proof;
 use tokio::io::AsyncReadExt;
 
 const ONE_ADDRESS: KafkaOptions = KafkaOptions {

@@ -1,10 +1,10 @@
 //! Consumers that need more memory than there is, and requests for many topics.
 
 use super::client::*;
+use balsa_budget::{Port, Reservation};
 use balsa_common::limits::{CLIENT_STALL_MS_MAX, READS_HELD_BYTES_MAX};
 use balsa_group::driver::DriverRequest;
-use balsa_server::arrival::{Port, Proof};
-use balsa_server::budget::Reservation;
+use balsa_server::arrival::Proof;
 use futures::future::join_all;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::Arc;

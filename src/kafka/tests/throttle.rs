@@ -2,7 +2,8 @@
 
 use super::client::*;
 use crate::KafkaOptions;
-use balsa_server::arrival::{Port, Proof};
+use balsa_budget::Port;
+use balsa_server::arrival::Proof;
 use balsa_server::hop::A_NODE;
 use balsa_state::catalog::{QuotaEntity, QuotaKind, QuotaName};
 use tokio::io::AsyncWriteExt;

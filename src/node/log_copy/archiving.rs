@@ -1,9 +1,9 @@
 //! Uploads a restored log to the new cluster's archive instead of writing it to the replicas, so that it need not fit on them.
 
 use super::RecoveryError;
+use balsa_archive::{Bucket, Folder, ObjectBuilder};
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::Offset;
-use balsa_server::archive::{Bucket, Folder, ObjectBuilder};
 use balsa_state::catalog::Tiering;
 use balsa_state::partition::{Archive, Row, Upload};
 use balsa_storage::journal::base::Base;

@@ -6,13 +6,13 @@
 use super::archiving::ListFate;
 use super::boundary::NewQueues;
 use super::{Boundary, RecoveryError};
+use balsa_archive::Bucket;
 use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
 use balsa_common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
 use balsa_group::leftover::LeftoverLog;
 use balsa_group::machine::StateMachine;
 use balsa_group::rebuild::Rebuilding;
 use balsa_group::snapshot_file;
-use balsa_server::archive::Bucket;
 use balsa_state::partition::{ArchiveCommand, Compaction, CompactionCommand, PartitionCommand, Queue};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;

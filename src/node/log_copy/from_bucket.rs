@@ -3,9 +3,9 @@
 use super::archiving::{Archiving, ListFate};
 use super::copy::{Layout, LogCopy};
 use super::{Copier, RecoveryError};
+use balsa_archive::{continuation, last_run, Bucket, Folder, Salvage};
 use balsa_common::ids::ClusterId;
 use balsa_group::machine::StateMachine;
-use balsa_server::archive::{continuation, last_run, Bucket, Folder, Salvage};
 use balsa_state::catalog::{Catalog, CatalogPartition};
 use balsa_state::partition::Upload;
 use std::path::{Path, PathBuf};

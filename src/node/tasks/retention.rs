@@ -17,14 +17,15 @@
 //! A partition without expired records costs one check per minute, and is not woken except for those occasional
 //! entries.
 
+use balsa_archive::Wanted;
 use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::{Committed, Leadership};
-use balsa_server::archive::Wanted;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::{CommitMark, Router};
-use balsa_server::service::{Problem, ProblemKind, Service};
+use balsa_server::service::Service;
 use balsa_state::catalog::{Topic, TopicKind, TopicSettings};
 use balsa_state::partition::{PartitionCommand, PartitionView, RecordSizes};
 use balsa_storage::segments::Segments;

@@ -28,7 +28,7 @@ pub use figures::{GroupOffsets, Holdings, Pong, QueueProgress, ReplicaQueues};
 #[cfg(not(madsim))]
 pub use schema_changes::SchemaChanges;
 
-use crate::arrival::Port;
+use balsa_budget::Port;
 use balsa_client::connections::for_much;
 use balsa_common::ids::NodeId;
 use balsa_net::dial::{self, Channels, Stream};

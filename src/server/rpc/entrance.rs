@@ -7,10 +7,9 @@
 use super::deadline::Expiry;
 use super::errors::CallError;
 use super::transport::{self, Answer, Failure, NamedService, Request};
-use crate::arrival::Port;
-use crate::budget::OpenConnections;
 use crate::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::service::{table, Service, ServiceError};
+use balsa_budget::{OpenConnections, Port};
 #[cfg(not(madsim))]
 use balsa_client::connections::{ANY_CLUSTER, CLUSTER_HEADER, NO_CLUSTER};
 use std::future::{ready, Future};

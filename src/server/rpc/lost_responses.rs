@@ -2,7 +2,7 @@
 
 use super::transport::{header, Answer, Failure, Request};
 use crate::arrival::Arrival;
-use crate::budget::Account;
+use balsa_budget::Account;
 use balsa_common::injected;
 use balsa_common::wire::{append_stream_response::Outcome, AppendStreamResponse};
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 //! tonic keeps a buffer of the size of a stream's largest message until the stream ends, so 3,000 idle watchers of a large
 //! value would keep gigabytes. Simulated messages are values, and are not encoded.
 
-use crate::budget::{Account, Budget, Reservation};
+use balsa_budget::{Account, Budget, Reservation};
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use std::sync::Arc;
 use tonic::{Response, Status};
@@ -181,7 +181,7 @@ mod encoded {
 
         #[tokio::test]
         async fn small_messages_share_a_frame_a_large_one_waits_for_memory_and_the_status_comes_last() {
-            let (budget, account) = (Budget::new(crate::budget::resource::KEY_RESPONSES), Account::default());
+            let (budget, account) = (Budget::new(balsa_budget::resource::KEY_RESPONSES), Account::default());
             let all = crate::stub::serving::exhaust(&budget);
             let messages = [Ok("a".to_owned()), Ok("b".into()), Ok("c".repeat(100_000)), Err(Status::aborted(""))];
             let mut answer = Answer::default();

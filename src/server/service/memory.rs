@@ -1,4 +1,4 @@
-//! Chooses the [budget](crate::budget) for the memory of each request and response.
+//! Chooses the [budget](balsa_budget) for the memory of each request and response.
 //!
 //! A task reserves memory before using it. A request releases it when its outcome is known, and a response when the
 //! socket has taken it. Records and coordination never share a budget.
@@ -6,8 +6,8 @@
 //! [`Memory`] touches no log, and calls no other capability.
 
 use super::{Budgets, Cause, Service, ServiceError, Target};
-use crate::budget::{Account, Budget, Claim, Reservation};
 use crate::{hop, rpc};
+use balsa_budget::{Account, Budget, Claim, Reservation};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, SMALL_BYTES_MAX};
 
 /// A response takes at most this fraction of the free memory, so responses shrink before anybody waits.

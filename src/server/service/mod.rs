@@ -50,7 +50,6 @@ mod topics;
 pub mod transactions;
 mod verify;
 
-pub use crate::budget::Reservation;
 pub use access::{table, AccessChanged, AccessControl, Scram, Unproven};
 pub use appends::{
     fence_of, Acknowledgement, AppendRequest, Appends, BatchRange, ClientGone, Conditions, KeyAppend, KeyCondition,
@@ -66,9 +65,8 @@ pub use keys::{KeyStore, KeysAt, KeysSize, KeysSnapshot, LocalKeys, LockNames, R
 pub use leaders::Served;
 pub use memory::{Memory, Traffic};
 pub use monitoring::{
-    AffectedLog, ClientPorts, ClusterFigures, ConsumerLag, EventKind, Fault, Figures, Monitoring, NamedFigures, Outage,
-    PartitionFigures, PartitionPlacement, PeerTiming, Problem, ProblemKind, RecentEvent, Scope, Severity, StatusReport,
-    StoredTopic, TopicFigures, TopicHere, TopicPlacement,
+    ClientPorts, Figures, Monitoring, PartitionFigures, PartitionPlacement, PeerTiming, Scope, StatusReport,
+    StoredTopic, TopicPlacement,
 };
 pub use nodes::{Election, Nodes, Quorum, QuorumMember, Reassignment};
 pub use queues::DEAD_LETTER_PREFIX;

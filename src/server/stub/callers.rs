@@ -2,9 +2,10 @@
 
 use super::serving::ServingNode;
 use super::{at_once, settle};
-use crate::arrival::{Arrival, Port, Proof};
+use crate::arrival::{Arrival, Proof};
 use crate::service::{KeysAt, LocalKeys, Service};
 use balsa_access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
+use balsa_budget::Port;
 use balsa_common::ids::{GroupId, TopicId};
 use balsa_net::tls::TlsMode;
 use balsa_state::access::{AccessCommand, LEVEL_OF_REVOCATIONS};

@@ -1,10 +1,10 @@
 //! A stub node with its service, for the tests of protocols: topics with records, and other nodes.
 
 use super::{settle, StubNode, ME};
-use crate::budget::{Account, Budget, Claim, Reservation};
 use crate::router::catalog_of;
 use crate::service::Service;
 use balsa_batch::{self as batch, BatchBuilder, RecordRef, HEADER_LEN};
+use balsa_budget::{Account, Budget, Claim, Reservation};
 use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, NodeId, Offset, ProducerId, ReplicaId, Term, TimestampMs, TopicId};
 use balsa_common::level::Level;

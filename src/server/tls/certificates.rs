@@ -2,7 +2,8 @@
 
 use super::callers::{verifier, Callers, Others};
 use super::{Advertised, TlsError, TlsMode, TlsOptions};
-use crate::arrival::{Port, Proof};
+use crate::arrival::Proof;
+use balsa_budget::Port;
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
 use balsa_common::wire;

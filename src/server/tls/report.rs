@@ -1,10 +1,10 @@
 //! A node's TLS status: the clients that still connect in plaintext, and the trusted CAs.
 
 use super::{Tls, TlsMode};
-use crate::service::{Problem, ProblemKind};
 use balsa_common::ids::NodeId;
 use balsa_common::telemetry::listed;
 use balsa_common::wire;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

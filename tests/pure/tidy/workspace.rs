@@ -16,6 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["grpc", "etcd", "kafka", "http"],
     &["registry"],
     &["server"],
+    &["archive", "budget", "monitoring"],
     &["state"],
     &["group", "s3"],
     &["storage", "client", "peers"],

@@ -18,7 +18,7 @@ const DISK: &str = "disk threads";
 const OTHER: &str = "scheduler and other";
 /// Each kind of task, and the modules that identify it. The first match counts.
 const TASKS: [(&str, &[&str]); 5] = [
-    ("client requests", &["balsa_server::", "balsa_group::driver::handle::"]),
+    ("client requests", &["balsa_server::", "balsa_budget::", "balsa_group::driver::handle::"]),
     (LOOPS, &["balsa_group::", "balsa_state::", "raft::", "raft_core::"]),
     ("journal", &["balsa_storage::journal::"]),
     ("peer links", &["balsa_peers::"]),

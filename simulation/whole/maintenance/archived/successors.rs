@@ -6,12 +6,12 @@ use super::{connect, evicted, retry, tiers_when, trim, Model, SimStore, LOCATION
 use crate::rule::{self, Rule};
 use crate::whole::machine::{client_address, peer_address, DATA_DIR};
 use crate::whole::recovery::carry;
+use balsa::archive::Bucket;
 use balsa::backup::recovery::{found, NewNode, SurvivingData, Survivors};
 use balsa::backup::{remnant_of, take, Choice};
 use balsa::ids::{GroupId, NodeId, Offset, TimestampMs};
 use balsa::node::config::NodeAddresses;
 use balsa::node::log_copy::{Copier, CopySizes, RecoveryError};
-use balsa::server::archive::Bucket;
 use balsa::storage::disk::sim::SimDisk;
 use balsa::storage::disk::Disk;
 use rand::Rng;

@@ -2,9 +2,9 @@
 
 use super::leader::ArchiveLeader;
 use super::{Failure, REPAIR_EVERY};
+use balsa_archive::keys::Note;
+use balsa_archive::{is_damage, Census, Manifest, Wanted};
 use balsa_common::ids::LogIndex;
-use balsa_server::archive::keys::Note;
-use balsa_server::archive::{is_damage, Census, Manifest, Wanted};
 use balsa_state::partition::{ArchiveCommand, Row};
 use slog::warn;
 use std::time::Duration;

@@ -3,10 +3,10 @@
 //! The folder must first stay unchanged for the deletion delay. Otherwise a cluster on a copy of these disks still uses it.
 
 use super::{Archiver, Failure, LATE_PUTS_WITHIN, ROUND};
+use balsa_archive::keys::{self, Note};
 use balsa_common::ids::{ClusterId, GroupId, TimestampMs, TopicId};
 use balsa_common::telemetry::chain;
 use balsa_group::driver::Leadership;
-use balsa_server::archive::keys::{self, Note};
 use balsa_state::catalog::ChangeArchive;
 use std::collections::BTreeMap;
 use tokio::time::{sleep, Instant};

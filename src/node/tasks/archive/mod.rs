@@ -20,9 +20,9 @@ mod source;
 mod sweep;
 mod upload;
 
+use balsa_archive::{Bucket, Folder};
 use balsa_common::clock::Clock;
 use balsa_common::ids::{ClusterId, GroupId};
-use balsa_server::archive::{Bucket, Folder};
 use balsa_server::router::{catalog_of, Router};
 use balsa_server::service::Service;
 use futures::stream::{FuturesUnordered, StreamExt};

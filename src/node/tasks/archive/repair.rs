@@ -4,9 +4,9 @@
 
 use super::source::Source;
 use super::{Archiver, Failure, REPAIR_EVERY};
+use balsa_archive::keys::Note;
+use balsa_archive::{ArchiveReader, Damage, Folder};
 use balsa_common::background;
-use balsa_server::archive::keys::Note;
-use balsa_server::archive::{ArchiveReader, Damage, Folder};
 use balsa_state::partition::Row;
 use slog::info;
 use std::collections::BTreeSet;

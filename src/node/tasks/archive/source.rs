@@ -4,10 +4,10 @@
 //! replica's segments are. It also checks the hash chain; otherwise rot on this disk would become the only copy.
 
 use super::Failure;
+use balsa_archive::ObjectBuilder;
 use balsa_common::ids::{GroupId, LogIndex};
 use balsa_group::driver::Frames;
 use balsa_group::rebuild::Rebuilding;
-use balsa_server::archive::ObjectBuilder;
 use balsa_server::router::Router;
 use balsa_state::partition::Mark;
 use balsa_state::Machine;

@@ -6,10 +6,10 @@
 
 use super::leader::ArchiveLeader;
 use super::{Failure, LATE_PUTS_WITHIN};
+use balsa_archive::keys::{Note, StoredObject};
+use balsa_archive::{Bucket, Census, Unlisted, Wanted};
 use balsa_common::ids::{LogIndex, Offset, TimestampMs};
 use balsa_common::results::CommandResult;
-use balsa_server::archive::keys::{Note, StoredObject};
-use balsa_server::archive::{Bucket, Census, Unlisted, Wanted};
 use balsa_state::partition::{ArchiveCommand, PartitionCommand};
 use std::collections::BTreeSet;
 use std::time::Duration;

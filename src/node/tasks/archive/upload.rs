@@ -5,9 +5,9 @@
 use super::leader::ArchiveLeader;
 use super::source::Source;
 use super::Failure;
+use balsa_archive::{Bucket, Wanted};
 use balsa_common::background;
 use balsa_common::ids::{LogIndex, Offset};
-use balsa_server::archive::{Bucket, Wanted};
 use balsa_state::catalog::Tiering;
 use balsa_state::partition::{ArchiveCommand, Mark, PartitionView, Row, Upload};
 use bytes::Bytes;

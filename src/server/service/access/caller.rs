@@ -1,8 +1,8 @@
 //! The identity of a request's caller, and its encoding in forwarded requests.
 
 use super::external::Login;
-use crate::budget::Account;
 use balsa_access::TokenId;
+use balsa_budget::Account;
 use balsa_common::ids::Revision;
 use balsa_net::dial::Channels;
 use balsa_state::access::Access;

@@ -6,12 +6,12 @@
 //! would never learn the leader.
 
 use super::Appends;
-use crate::budget::{resource, Budget};
 use crate::router::RouteError;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
 use balsa_access::{Kind, Operation};
 use balsa_batch as batch;
 use balsa_batch::{ContentLimits, PackedError};
+use balsa_budget::{resource, Budget};
 use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_common::limits::SMALL_BYTES_MAX;
 use balsa_group::driver::{Append, CommandError, Waiter};

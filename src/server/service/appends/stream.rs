@@ -13,11 +13,11 @@
 
 use super::append::commands;
 use super::Appends;
-use crate::budget::Budget;
 use crate::router::{Leader, RouteError};
-use crate::service::{Acknowledgement, AppendRequest, Cause, Reservation, Service, ServiceError, Target};
+use crate::service::{Acknowledgement, AppendRequest, Cause, Service, ServiceError, Target};
 use balsa_access::Operation;
 use balsa_batch as batch;
+use balsa_budget::{Budget, Reservation};
 use balsa_common::ids::GroupId;
 use balsa_common::limits::{SMALL_BYTES_MAX, STREAM_APPENDS_INFLIGHT_MAX};
 use balsa_group::driver::{Append, Committed, Settled, Waiter};

@@ -1,9 +1,9 @@
 //! Turns the reports of this node's archive tasks into metrics and problems.
 
 use super::Archives;
-use crate::archive::Damage;
-use crate::service::{Problem, ProblemKind};
+use balsa_archive::Damage;
 use balsa_common::ids::GroupId;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_peers::health::ArchiveReach;
 use balsa_state::catalog::Catalog;
 use std::collections::BTreeMap;

@@ -10,9 +10,10 @@ pub(super) use health::ArchivesState;
 pub use health::{ArchiveFigures, UploadReport};
 
 use super::{Cause, Service, ServiceError, Target};
-use crate::archive::{is_damage, keys::Note, Folder, Unlisted};
 use crate::router::Router;
 use balsa_access::{Kind, Operation};
+use balsa_archive::keys::Note;
+use balsa_archive::{is_damage, Folder, Unlisted};
 use balsa_common::ids::{LogIndex, Offset};
 use balsa_state::catalog::{Tiering, Topic};
 use balsa_state::partition::{Archive, PartitionView, Row};

@@ -1,10 +1,10 @@
 //! Enables the archive once every node has shown that it can use the bucket, and checks topics' settings for it.
 
 use super::Archives;
-use crate::archive::{keys, Bucket};
 use crate::service::error::at_most;
 use crate::service::{Cause, ServiceError};
 use balsa_access::Operation;
+use balsa_archive::{keys, Bucket};
 use balsa_common::ids::{ClusterId, NodeId};
 use balsa_common::results::Rejection;
 use balsa_state::catalog::{ChangeArchive, ConfigureTopic, KeptSettings, NodeMark, Tiering, LOCATION_BYTES_MAX};

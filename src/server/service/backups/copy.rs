@@ -60,7 +60,7 @@ impl Backups<'_> {
                 Cause::Invalid(format!("Raft group {group} was deleted, or replaced by an unsafe recovery")).into()
             );
         }
-        let what = crate::service::nodes::named(&catalog, &[group]);
+        let what = balsa_monitoring::problem::named(&catalog, &[group]);
         if self
             .service
             .verification()

@@ -1,7 +1,7 @@
 //! The budgets of one node.
 
-use crate::budget::{resource, Account, Budget, Exhausted, ResourceUsage};
 use crate::service::{Cause, Service, ServiceError, Traffic};
+use balsa_budget::{resource, Account, Budget, Exhausted, ResourceUsage};
 use balsa_common::limits::SMALL_BYTES_MAX;
 
 macro_rules! budgets {

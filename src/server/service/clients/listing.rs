@@ -1,10 +1,9 @@
 //! Lists connections by user, client id and address, with their rates and what they hold.
 
 use super::Clients;
-use crate::arrival::Port;
-use crate::budget::{Awaited, ClientName, OpenConnection, OpenConnections, Resource};
 use crate::service::ServiceError;
 use balsa_access::Operation;
+use balsa_budget::{Awaited, ClientName, OpenConnection, OpenConnections, Port, Resource};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;

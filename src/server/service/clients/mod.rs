@@ -15,14 +15,14 @@ pub use budgets::Budgets;
 #[cfg(not(madsim))]
 pub use listing::ClientUsage;
 
-use super::{AffectedLog, Problem, ProblemKind, Service};
-use crate::arrival::Port;
-use crate::budget::resource::APPENDS;
-use crate::budget::{OpenConnections, Pressure, ResourceUsage};
+use super::Service;
 use crate::once_a_minute::OnceAMinute;
 use crate::router::Router;
+use balsa_budget::resource::APPENDS;
+use balsa_budget::{OpenConnections, Port, Pressure, ResourceUsage};
 use balsa_common::limits::RAFT_PIPELINE_BYTES;
 use balsa_group::driver::DriverStatus;
+use balsa_monitoring::problem::{AffectedLog, Problem, ProblemKind};
 use futures::future::BoxFuture;
 use slog::warn;
 use std::sync::OnceLock;

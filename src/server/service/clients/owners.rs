@@ -3,12 +3,13 @@
 //! This serves only to name a cause, so it is not replicated. A node knows the requests that it has served since its start.
 
 use super::Clients;
-use crate::budget::{largest_users, ClientName};
-use crate::service::{AffectedLog, Cause, Problem, ProblemKind, ServiceError};
+use crate::service::{Cause, ServiceError};
+use balsa_budget::{largest_users, ClientName};
 use balsa_common::ids::GroupId;
 use balsa_common::limits::{KEYS_OVERHEAD_BYTES, PRODUCERS_MAX, PRODUCER_KEPT_MS, SESSIONS_MAX};
 use balsa_common::results::Rejection;
 use balsa_group::replica::Role;
+use balsa_monitoring::problem::{AffectedLog, Problem, ProblemKind};
 use balsa_state::catalog::TopicKind;
 use balsa_state::MachineView;
 use std::collections::BTreeMap;

@@ -2,8 +2,8 @@
 //!
 //! Callers take turns, and one that has gone gets none. Long work therefore runs in slices.
 
-use crate::budget::{Budget, Claim};
 use crate::service::{Cause, Service, ServiceError};
+use balsa_budget::{Budget, Claim};
 use balsa_common::background;
 
 /// Work on so little input has a thread of its own.

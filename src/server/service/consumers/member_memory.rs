@@ -4,7 +4,7 @@
 //! reservation. The budget is separate from that of requests, which would otherwise wait for members to leave.
 
 use super::GroupError;
-use crate::budget::{Account, Budget, Reservation};
+use balsa_budget::{Account, Budget, Reservation};
 use bytes::Bytes;
 use std::sync::Arc;
 

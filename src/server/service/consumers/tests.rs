@@ -1,10 +1,11 @@
 //! What consumers and operators are told by a coordinator: names, rights, offsets, and groups that are deleted.
 
 use super::*;
-use crate::arrival::{Arrival, Port, Proof};
+use crate::arrival::{Arrival, Proof};
 use crate::stub::serving::{exhaust, used};
 use crate::stub::{at_once, registration, replica, settle, StubNode, ME};
 use balsa_access::{AccessChange, Names, Permission, Right, Subject, ROOT};
+use balsa_budget::Port;
 use balsa_common::clock::Clock;
 use balsa_common::ids::{Offset, Term, TopicId};
 use balsa_common::level::Level;

@@ -6,10 +6,10 @@
 use super::partition::PartitionIndex;
 use super::recent::{removals, Committed, Place};
 use super::{Indexes, WAIT_MAX};
-use crate::budget::Reservation;
 use crate::service::{Cause, Target};
 use crate::stable_reader::is_committed;
 use balsa_batch::{self as batch, OpenBatch, PackedError, Record};
+use balsa_budget::Reservation;
 use balsa_common::ids::{KeyVersion, Offset};
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
 use balsa_group::driver::{CommandError, ReadOutcome};

@@ -3,8 +3,8 @@
 //! A response shares its keys and values with the state until it is encoded, so its size is known before it is copied.
 
 use super::LocalKeys;
-use crate::budget::SMALL_CLAIM_BYTES;
-use crate::service::{Reservation, ServiceError};
+use crate::service::ServiceError;
+use balsa_budget::{Reservation, SMALL_CLAIM_BYTES};
 use balsa_common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX};
 use balsa_state::keys::{Keys, RangeRequest, TxnOperation, TxnRequest};
 

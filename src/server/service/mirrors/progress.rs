@@ -4,9 +4,10 @@
 //! memory. A new leader starts from the stored one, and overestimates the lag until the next report.
 
 use super::Mirrors;
-use crate::service::{Problem, ProblemKind, Target};
+use crate::service::Target;
 use balsa_common::ids::{GroupId, Offset, TimestampMs};
 use balsa_common::telemetry::listed_up_to;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_state::catalog::{Catalog, CatalogPartition};
 use balsa_state::partition::{Mirror, MirrorReport};
 use std::collections::BTreeMap;

@@ -12,7 +12,8 @@ use crate::service::{Cause, ServiceError};
 use balsa_access::{Kind, Operation};
 use balsa_common::background;
 use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};
-use balsa_group::host::{ReplicaMetrics, Volume};
+use balsa_group::host::ReplicaMetrics;
+use balsa_monitoring::figures::{ClusterFigures, ConsumerLag, TopicFigures};
 use balsa_state::catalog::{Catalog, Topic, TopicKind};
 use balsa_state::consumers::{ConsumerGroup, AT_LOG_START, NO_OFFSET};
 use balsa_state::partition::{QueueCounts, Unaccepted};
@@ -28,62 +29,6 @@ use tokio::time::timeout;
 pub(in crate::service) const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Half of Prometheus' default scrape timeout, so that the other metrics still arrive.
 const LAGS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What the caller may see of the cluster.
-pub struct ClusterFigures {
-    /// By name.
-    pub topics: Vec<TopicFigures>,
-    /// By group, then by topic. Share groups come last.
-    pub lags: Vec<ConsumerLag>,
-    /// False if a group may be missing from `lags`, because no node reported the committed offsets or some partition.
-    pub has_all_groups: bool,
-}
-
-pub struct TopicFigures {
-    pub name: Arc<str>,
-    /// Records that can be read.
-    pub records: u64,
-    /// Of the segments of one replica of each partition.
-    pub bytes: u64,
-    /// Of the segments of all replicas that answered.
-    pub disk_bytes: u64,
-    pub archived_bytes: u64,
-    /// No replica of these answered, and the numbers leave them out.
-    pub silent_partitions: u32,
-    /// What each replica has appended as the leader. The sum of these would fall and rise as nodes go and come.
-    led: BTreeMap<(GroupId, ReplicaId), Volume>,
-}
-
-/// How far a consumer group is behind in one topic.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ConsumerLag {
-    pub group: Arc<str>,
-    pub topic: Arc<str>,
-    /// Of the whole group.
-    pub members: u32,
-    /// Records behind its committed offsets. In a partition that it reads and has committed nothing in, all records.
-    pub records: u64,
-    /// Offsets after its committed ones that were deleted before it read them. `records` leaves them out.
-    pub trimmed: u64,
-    /// No majority of their replicas answered, so `records` may leave them out or be out of date.
-    pub silent_partitions: u32,
-    /// Of a share group. `records` is their sum.
-    pub queue: Option<QueueCounts>,
-    /// Of a share group.
-    pub unaccepted: Unaccepted,
-}
-
-impl TopicFigures {
-    /// What was appended between an earlier look and this one, as the nodes say that answered both times.
-    #[must_use]
-    pub fn appended_since(&self, earlier: &TopicFigures) -> Volume {
-        let mut appended = Volume::default();
-        for (replica, now) in &self.led {
-            appended += earlier.led.get(replica).map(|before| now.since(*before)).unwrap_or_default();
-        }
-        appended
-    }
-}
 
 /// The replicas of each partition that answered.
 #[derive(Default)]
@@ -342,6 +287,7 @@ mod tests {
     use super::*;
     use crate::stub::{replica, StubNode};
     use balsa_common::level::Level;
+    use balsa_group::host::Volume;
     use balsa_state::catalog::CatalogCommand;
 
     /// Topic `t` has the Raft groups 1 to 3, and `u` has 4.

@@ -3,16 +3,17 @@
 //! There are no per-partition metrics, because a cluster may have 20,000 partitions; the status lists them instead.
 //! Metrics for topics and consumer groups are in `named_figures`.
 
-use super::status::zones;
 use super::Monitoring;
-use crate::budget::ResourceUsage;
 use crate::service::archives::ArchiveFigures;
 use crate::service::mirrors::MirrorFigures;
-use crate::service::{KeysSize, NamedFigures, PeerTiming};
+use crate::service::{KeysSize, PeerTiming};
+use balsa_budget::ResourceUsage;
 use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
 use balsa_common::level::Level;
 use balsa_group::driver::{DiskSpace, DriverStatus};
 use balsa_group::replica::Role;
+use balsa_monitoring::figures::NamedFigures;
+use balsa_monitoring::zones;
 use balsa_peers::health::HealthTable;
 use balsa_peers::PeerStatus;
 use balsa_state::catalog::{Catalog, CatalogPartition};
@@ -179,7 +180,7 @@ impl Monitoring<'_> {
             moving: catalog.moving().count() as u64,
             mirrors: self.service.mirrors().figures(catalog),
             archive: self.service.archives().figures(),
-            compaction_stuck: self.raised_count(super::ProblemKind::CompactionStuck) as u64,
+            compaction_stuck: self.raised_count(balsa_monitoring::problem::ProblemKind::CompactionStuck) as u64,
             ..PartitionFigures::default()
         };
         for partition in catalog.partitions() {

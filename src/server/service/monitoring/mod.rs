@@ -1,6 +1,7 @@
-//! Reports on the node and the cluster, and changes nothing that is replicated.
+//! Reports on the node and the cluster, and changes nothing that is replicated. These are the collectors, which ask
+//! the other capabilities and nodes. What needs neither is in `balsa-monitoring`.
 //!
-//! - `status` and `problem`: nodes, partitions, and what is wrong; `tolerance`: how many nodes may fail.
+//! - `status` and `raised`: nodes, partitions, and what is wrong; `tolerance`: how many nodes may fail.
 //! - `figures`, `named_figures` and `peer_figures`: this node's metrics; `cluster_figures`: those of all nodes.
 //! - `placement` and `recent_events`: for the web page.
 //!
@@ -12,27 +13,24 @@ mod figures;
 mod named_figures;
 mod peer_figures;
 mod placement;
-mod problem;
+mod raised;
 mod recent_events;
 mod status;
 mod tolerance;
 
-pub use cluster_figures::{ClusterFigures, ConsumerLag, TopicFigures};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
-pub use named_figures::{NamedFigures, TopicHere};
 pub use peer_figures::PeerTiming;
 pub use placement::{PartitionPlacement, TopicPlacement};
-pub use problem::{AffectedLog, Problem, ProblemKind, Severity};
-pub use recent_events::{EventKind, Fault, Outage, RecentEvent};
 pub use status::{ClientPorts, Scope, StatusReport};
 
 pub(super) use cluster_figures::NODE_TIMEOUT;
-pub(super) use problem::PARTITIONS_LISTED_MAX;
-pub(super) use status::zones;
 
 use super::Service;
 use crate::once_a_minute::OnceAMinute;
 use crate::router::Router;
+use balsa_monitoring::events::RecentEvents;
+use balsa_monitoring::figures::Ledger;
+use balsa_monitoring::problem::Registry;
 use slog::warn;
 
 /// Reports status, metrics and events.
@@ -46,9 +44,9 @@ pub struct Monitoring<'a> {
 #[derive(Default)]
 pub(super) struct MonitoringState {
     /// Scrapes take turns: older numbers after newer ones would look like a restart.
-    ledger: tokio::sync::Mutex<named_figures::Ledger>,
-    recent_events: std::sync::Mutex<recent_events::RecentEvents>,
-    registry: problem::Registry,
+    ledger: tokio::sync::Mutex<Ledger>,
+    recent_events: std::sync::Mutex<RecentEvents>,
+    registry: Registry,
     refused_clients: OnceAMinute,
     client_ports: std::sync::OnceLock<ClientPorts>,
 }

@@ -1,212 +1,23 @@
-//! Recent cluster events for the web page: node failures, slow disks, bad links, leader changes, partition moves, created
-//! and deleted topics.
+//! Records the recent events for the web page, and lists them.
 //!
 //! Each node finds them by comparing its catalog, its connections and the nodes' health with the previous poll. It sends no
 //! requests for that, and visits the partitions only if the catalog has changed. An event has the time at which this node
 //! noticed it. Events are kept in memory, and filtered by the caller's permissions when they are read.
 
-mod faults;
-
-pub use faults::Fault;
-
 use super::Monitoring;
 use balsa_access::{Kind, Operation};
 use balsa_common::backoff::Backoff;
-use balsa_common::ids::{GroupId, NodeId, TimestampMs};
-use balsa_state::catalog::Catalog;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_monitoring::events::{describe, EventKind, Fault, Outage, RecentEvent, RecentEvents, Subject};
 use futures::future::BoxFuture;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{sleep, timeout, Instant};
+use tokio::time::{sleep, timeout};
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// How long a starting node waits for a current catalog.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The oldest events are dropped beyond this many events, or this many topics and partitions in all of them.
-const EVENTS_MAX: usize = 100;
-const SUBJECTS_MAX: usize = 40_000;
-/// Leaders return to a restarted node one by one, and a fault may come and go. Those events must not displace an outage.
-const FREQUENT_EVENTS_MAX: usize = 50;
-/// For this long, a new partition without a leader is no problem.
-const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// An event that affects more topics or partitions shows only their number.
-const NAMED_MAX: usize = 3;
-
-/// Events of the same poll are listed in this order.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum EventKind {
-    NodeJoined(NodeId),
-    NodeRemoved(NodeId),
-    NodeDown(NodeId),
-    NodeUp(NodeId),
-    FaultBegan(Fault),
-    FaultEnded(Fault),
-    NodeVersion(NodeId, String),
-    CatalogLeader(NodeId),
-    TopicDeleted,
-    TopicCreated,
-    MoveStarted { to: Vec<NodeId> },
-    Leader { from: NodeId, to: NodeId },
-    MoveFinished,
-}
-
-/// An event, reduced to what one caller may see.
-pub struct RecentEvent {
-    pub time: TimestampMs,
-    pub kind: EventKind,
-    pub text: String,
-}
-
-/// Since when this node has been unable to reach another.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Outage {
-    pub since: TimestampMs,
-    /// False if the other node was already down when this one started.
-    pub is_exact: bool,
-}
-
-/// A topic, or one of its partitions.
-type Subject = (Arc<str>, Option<u32>);
-type Changes = BTreeMap<EventKind, Vec<Subject>>;
-
-#[derive(Default)]
-pub(super) struct RecentEvents {
-    /// As of the previous poll; `None` until recording starts.
-    catalog: Option<Arc<Catalog>>,
-    catalog_leader: Option<NodeId>,
-    outages: BTreeMap<NodeId, Outage>,
-    faults: BTreeSet<Fault>,
-    /// The partitions that were just created, each with the time at which this node noticed it.
-    new_partitions: BTreeMap<GroupId, Instant>,
-    /// Newest first.
-    events: VecDeque<(TimestampMs, EventKind, Arc<[Subject]>)>,
-}
-
-impl RecentEvents {
-    /// Records the changes since the previous poll. Returns the number of leader changes.
-    fn update(
-        &mut self,
-        catalog: &Arc<Catalog>,
-        up: &BTreeSet<NodeId>,
-        leader: Option<NodeId>,
-        now: TimestampMs,
-    ) -> usize {
-        let (before, was_down) = (self.catalog.replace(catalog.clone()), std::mem::take(&mut self.outages));
-        let outage = Outage { since: now, is_exact: before.is_some() };
-        let down = catalog.nodes().filter(|node| !up.contains(&node.id));
-        self.outages = down.map(|node| (node.id, *was_down.get(&node.id).unwrap_or(&outage))).collect();
-        let new_leader = leader.filter(|new| self.catalog_leader.replace(*new).is_some_and(|old| old != *new));
-        let Some(before) = before.filter(|before| before.cluster().is_some()) else {
-            let never_led = catalog.partitions().filter(|partition| partition.leader.is_none());
-            self.new_partitions.extend(never_led.map(|partition| (partition.group, Instant::now())));
-            return 0;
-        };
-
-        let mut changes = Changes::new();
-        self.new_partitions.retain(|_, since| since.elapsed() < FIRST_ELECTION_TIMEOUT);
-        if before.revision() != catalog.revision() {
-            changes = compare(&before, catalog);
-            let added = catalog.groups_changed_since(&before).into_iter().filter(|it| before.partition(*it).is_none());
-            self.new_partitions.extend(added.map(|group| (group, Instant::now())));
-        }
-        let known = catalog.nodes().map(|node| node.id).filter(|node| before.node(*node).is_some());
-        let connections = known.filter_map(|node| match (was_down.contains_key(&node), up.contains(&node)) {
-            (true, true) => Some(EventKind::NodeUp(node)),
-            (false, false) => Some(EventKind::NodeDown(node)),
-            _ => None,
-        });
-        changes.extend(connections.chain(new_leader.map(EventKind::CatalogLeader)).map(|kind| (kind, Vec::new())));
-        let mut leader_changes = usize::from(new_leader.is_some());
-        for (kind, subjects) in changes {
-            if matches!(kind, EventKind::Leader { .. }) {
-                leader_changes += subjects.len();
-            }
-            self.push(now, kind, subjects);
-        }
-        leader_changes
-    }
-
-    fn push(&mut self, time: TimestampMs, kind: EventKind, subjects: Vec<Subject>) {
-        self.events.push_front((time, kind, subjects.into()));
-        let frequent = self.events.iter().enumerate().filter(|(_, (_, kind, _))| {
-            matches!(kind, EventKind::Leader { .. } | EventKind::FaultBegan(_) | EventKind::FaultEnded(_))
-        });
-        let excess = frequent.map(|(position, _)| position).nth(FREQUENT_EVENTS_MAX);
-        if let Some(position) = excess {
-            self.events.remove(position);
-        }
-        self.events.truncate(EVENTS_MAX);
-        while self.events.iter().map(|(.., subjects)| subjects.len()).sum::<usize>() > SUBJECTS_MAX {
-            self.events.pop_back();
-        }
-    }
-}
-
-fn compare(before: &Catalog, now: &Catalog) -> Changes {
-    let mut changes = Changes::new();
-    let mut add = |kind, subject: Option<Subject>| changes.entry(kind).or_default().extend(subject);
-    for node in before.nodes().filter(|node| now.node(node.id).is_none()) {
-        add(EventKind::NodeRemoved(node.id), None);
-    }
-    for node in now.nodes() {
-        let version = node.program().version;
-        match before.node(node.id) {
-            None => add(EventKind::NodeJoined(node.id), None),
-            Some(old) if old.program().version != version => add(EventKind::NodeVersion(node.id, version.into()), None),
-            Some(_) => {}
-        }
-    }
-    let groups = now.groups_changed_since(before);
-    for (with, without, kind) in [(before, now, EventKind::TopicDeleted), (now, before, EventKind::TopicCreated)] {
-        let topics = groups.iter().filter_map(|group| with.topic(&with.partition(*group)?.topic_name));
-        let only_there = topics.filter(|topic| without.topic_by_id(topic.id).is_none());
-        for name in BTreeSet::from_iter(only_there.map(|topic| &topic.name)) {
-            add(kind.clone(), Some((name.clone(), None)));
-        }
-    }
-    for (old, new) in groups.iter().filter_map(|group| before.partition(*group).zip(now.partition(*group))) {
-        let subject = || Some((new.topic_name.clone(), Some(new.number)));
-        if let Some((from, to)) = old.leader.zip(new.leader).filter(|(from, to)| from.node != to.node) {
-            add(EventKind::Leader { from: from.node, to: to.node }, subject());
-        }
-        // A quick move starts and finishes between two polls.
-        let has_moved = old.members.nodes() != new.members.nodes();
-        match (old.plan.wanted.is_some(), new.plan.wanted.is_some()) {
-            (false, true) => add(EventKind::MoveStarted { to: new.nodes() }, subject()),
-            (was_moving, false) if was_moving || has_moved => add(EventKind::MoveFinished, subject()),
-            _ => {}
-        }
-    }
-    changes
-}
-
-fn describe(kind: &EventKind, subjects: &[&Subject]) -> String {
-    let name = |(topic, partition): &&Subject| partition.map_or(format!("topic {topic}"), |it| format!("{topic}/{it}"));
-    let names = match subjects {
-        few if few.len() <= NAMED_MAX => Vec::from_iter(few.iter().map(name)).join(", "),
-        [(_, None), ..] => format!("{} topics", subjects.len()),
-        _ => format!("{} partitions", subjects.len()),
-    };
-    match kind {
-        EventKind::NodeJoined(node) => format!("node {node} joined"),
-        EventKind::NodeRemoved(node) => format!("node {node} was removed"),
-        EventKind::NodeDown(node) => format!("node {node} became unreachable"),
-        EventKind::NodeUp(node) => format!("node {node} is reachable again"),
-        EventKind::FaultBegan(fault) => fault.beginning(),
-        EventKind::FaultEnded(fault) => fault.end(),
-        EventKind::NodeVersion(node, version) => format!("node {node} now runs version {version}"),
-        EventKind::CatalogLeader(node) => format!("node {node} is the new metadata leader"),
-        EventKind::TopicDeleted => format!("deleted {names}"),
-        EventKind::TopicCreated => format!("created {names}"),
-        EventKind::MoveStarted { to } => {
-            let nodes = if to.len() == 1 { "node" } else { "nodes" };
-            format!("moving {names} to {nodes} {}", Vec::from_iter(to.iter().map(NodeId::to_string)).join(", "))
-        }
-        EventKind::Leader { from, to } => format!("leader of {names} changed from node {from} to node {to}"),
-        EventKind::MoveFinished => format!("finished moving {names}"),
-    }
-}
 
 impl<'a> Monitoring<'a> {
     /// The background task that records events.
@@ -233,10 +44,10 @@ impl<'a> Monitoring<'a> {
     /// The events that the caller may see, newest first.
     #[must_use]
     pub fn recent_events(self) -> Vec<RecentEvent> {
-        if self.events().catalog.is_some() {
+        if self.events().is_recording() {
             self.poll_events();
         }
-        let events = self.events().events.clone();
+        let events = self.events().all();
         let sees_all = self.service.access().may_describe_cluster();
         let sees = |topic: &str| {
             sees_all || (!topic.starts_with(':') && self.service.access().may(Operation::Describe, Kind::Topic, topic))
@@ -257,20 +68,20 @@ impl<'a> Monitoring<'a> {
     /// The new partitions that may still be electing their first leader, and have all their nodes for it.
     #[must_use]
     pub fn starting_partitions(self) -> BTreeSet<GroupId> {
-        if self.events().catalog.is_some() {
+        if self.events().is_recording() {
             self.poll_events();
         }
         let (catalog, up) = (self.router.catalog(), self.service.up());
         let has_all_nodes = |group: &GroupId| {
             catalog.partition(*group).is_some_and(|it| it.members.nodes().iter().all(|node| up.contains(node)))
         };
-        self.events().new_partitions.keys().copied().filter(has_all_nodes).collect()
+        self.events().new_partitions().filter(has_all_nodes).collect()
     }
 
     /// `None` if the node was reachable at the last poll.
     #[must_use]
     pub fn outage_of(self, node: NodeId) -> Option<Outage> {
-        self.events().outages.get(&node).copied()
+        self.events().outage_of(node)
     }
 
     pub(super) fn poll_events(self) {
@@ -278,9 +89,7 @@ impl<'a> Monitoring<'a> {
         let mut events = self.events();
         let (catalog, leader) = (self.router.catalog(), self.router.leader_node(GroupId::CATALOG));
         let now = self.service.clock().now();
-        for kind in faults::update(&mut events.faults, &self.service.health()) {
-            events.push(now, kind, Vec::new());
-        }
+        events.update_faults(&self.service.health(), now);
         self.service.metrics().leader_changes.add(events.update(&catalog, &self.service.up(), leader, now) as u64);
     }
 
@@ -344,26 +153,5 @@ mod tests {
         stub.reach(&[3]);
         assert_eq!(texts(&stub.service), ["node 2 became unreachable", "node 3 is reachable again"]);
         assert_eq!(outages(), [None, before[1], None]);
-    }
-
-    #[test]
-    fn leader_changes_do_not_displace_an_outage() {
-        let mut recent = RecentEvents::default();
-        recent.push(TimestampMs(0), EventKind::NodeDown(NodeId(1)), Vec::new());
-        for time in 1..=200 {
-            recent.push(TimestampMs(time), EventKind::Leader { from: NodeId(2), to: NodeId(1) }, Vec::new());
-        }
-        assert!(recent.events.iter().map(|(time, ..)| time.0).eq((151..=200).rev().chain([0])));
-    }
-
-    #[test]
-    fn the_oldest_events_are_dropped_at_either_limit() {
-        for (subjects, kept) in [(1, 100), (1_000, 40)] {
-            let mut recent = RecentEvents::default();
-            for time in 0..=kept {
-                recent.push(TimestampMs(time), EventKind::TopicCreated, vec![("t".into(), None); subjects]);
-            }
-            assert!(recent.events.iter().map(|(time, ..)| time.0).eq((1..=kept).rev()));
-        }
     }
 }

@@ -1,25 +1,22 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
 mod groups;
-mod health;
 mod ports;
 mod problems;
 mod reach;
 mod transactions;
-pub(in crate::service) mod zones;
 
-pub(super) use health::SLOW_SYNC_MS;
 pub use ports::ClientPorts;
 
-use super::problem::listed;
 use super::Monitoring;
 use crate::hop::Hop;
-use crate::service::Problem;
 use crate::tls::Tls;
 use balsa_client::{ClusterStatus, Leader, NodeState, NodeStatus, PartitionStatus};
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::usage::Usage;
 use balsa_group::replica::Role;
+use balsa_monitoring::problem::{listed, Problem};
+use balsa_monitoring::zones;
 use balsa_state::catalog::Catalog;
 use futures::future::{join_all, OptionFuture};
 use std::collections::{BTreeMap, BTreeSet};

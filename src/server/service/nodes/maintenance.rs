@@ -1,9 +1,10 @@
 //! Takes the leaders off a node, and says whether it is safe to stop.
 
-use super::{named, unknown_node, Nodes};
-use crate::service::{Cause, Problem, ProblemKind, ServiceError};
+use super::{unknown_node, Nodes};
+use crate::service::{Cause, ServiceError};
 use balsa_access::Operation;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_monitoring::problem::{named, Problem, ProblemKind};
 use balsa_peers::health::{HealthTable, LinkFault};
 use balsa_state::catalog::{Catalog, CatalogCommand, SetDemoted, SettingsChange};
 use std::collections::BTreeMap;

@@ -15,7 +15,6 @@ pub use elections::{Election, Quorum, QuorumMember};
 pub use reassignments::Reassignment;
 
 use super::error::at_most;
-use super::monitoring::zones;
 use super::{Agreed, Cause, Service, ServiceError, Target};
 use crate::router::{RouteError, Router};
 use balsa_access::Operation;
@@ -24,7 +23,9 @@ use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::Program;
 use balsa_common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
 use balsa_common::results::Rejection;
-use balsa_common::telemetry::{listed, listed_up_to};
+use balsa_common::telemetry::listed;
+use balsa_monitoring::problem::named;
+use balsa_monitoring::zones;
 use balsa_net::tls::TlsMode;
 use balsa_peers::is_address;
 use balsa_state::catalog::{
@@ -38,8 +39,6 @@ use std::sync::Arc;
 const MOVES_TOLD_MAX: usize = 1_000;
 /// How often a move is tried that crosses another one of the same partition.
 const MOVE_TRIES: usize = 5;
-/// Partitions that an error names.
-const NAMED_MAX: usize = 3;
 
 /// Changes the cluster's nodes, and the replicas and leaders on them.
 #[derive(Clone, Copy)]
@@ -502,15 +501,6 @@ fn hold_tls(catalog: &Catalog, tls_nodes: TlsMode) -> Result<(), Cause> {
 
 fn move_of(partition: &CatalogPartition, to: Vec<NodeId>) -> PlannedMove {
     PlannedMove::new(partition.topic_name.to_string(), partition.number, partition.members.nodes(), to)
-}
-
-/// "access/0", "the cluster metadata, access/1, access/2 and 7 more".
-pub(super) fn named(catalog: &Catalog, groups: &[GroupId]) -> String {
-    let name = |group: &GroupId| match catalog.partition(*group) {
-        Some(partition) => format!("{}/{}", partition.topic_name, partition.number),
-        None => "the cluster metadata".to_owned(),
-    };
-    listed_up_to(NAMED_MAX, groups.iter().map(name))
 }
 
 fn unknown_node(catalog: &Catalog, node: NodeId) -> ServiceError {

@@ -2,9 +2,9 @@
 
 use super::Nodes;
 use crate::router::Router;
-use crate::service::monitoring::PARTITIONS_LISTED_MAX;
-use crate::service::{Cause, Problem, ProblemKind, ServiceError, Target};
+use crate::service::{Cause, ServiceError, Target};
 use balsa_common::ids::{GroupId, NodeId};
+use balsa_monitoring::problem::{Problem, ProblemKind, PARTITIONS_LISTED_MAX};
 use balsa_peers::Piece;
 use balsa_state::catalog::{balance, Catalog, CatalogPartition, NodeMark, TopicKind};
 use bytes::Buf;

@@ -8,8 +8,9 @@
 use super::selection::{Budget, Selection};
 use super::{QueueSettings, Submitted, WorkQueues};
 use crate::service::large::begins_large;
-use crate::service::{Cause, Found, Position, Reservation, ServiceError, Target};
+use crate::service::{Cause, Found, Position, ServiceError, Target};
 use balsa_access::Operation;
+use balsa_budget::Reservation;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
 use balsa_group::driver::Leadership;

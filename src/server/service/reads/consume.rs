@@ -11,7 +11,6 @@
 //! A fetch starts the downloads for its first archived positions, but waits for them only while it has nothing else to return.
 
 use super::Reads;
-use crate::budget::Reservation;
 use crate::service::large::begins_large;
 use crate::service::memory::{ReadRoom, ReadSize};
 use crate::service::target::hold_within;
@@ -19,6 +18,7 @@ use crate::service::{Cause, ServiceError, Target};
 use crate::stable_reader::stable_of;
 use balsa_access::Operation;
 use balsa_batch as batch;
+use balsa_budget::Reservation;
 use balsa_common::ids::{Offset, Term, TimestampMs};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, READ_RESPONSE_BYTES_MAX};
 use balsa_group::driver::{GroupView, ReadOutcome, TailPoint};

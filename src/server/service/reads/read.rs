@@ -5,13 +5,13 @@
 
 use super::unpacking::{beyond_older_readers, Unpacking};
 use super::Reads;
-use crate::budget::Reservation;
 use crate::service::large::begins_large;
 use crate::service::target::hold_within;
 use crate::service::{Cause, CompactionMarks, Service, ServiceError, Target};
 use crate::stable_reader::{is_committed, stable_of};
 use balsa_access::Operation;
 use balsa_batch as batch;
+use balsa_budget::Reservation;
 use balsa_client::{Bookmark, Leader, ReadFrom};
 use balsa_common::ids::Offset;
 use balsa_common::limits::{PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX};

@@ -8,10 +8,10 @@
 mod consumers_summary;
 
 use super::{Cause, Service, ServiceError};
-use crate::archive::{Folder, Salvage};
 use crate::hop::ConsumersSummary;
 use crate::router::Router;
 use balsa_access::Operation;
+use balsa_archive::{Folder, Salvage};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId, Term};
 use balsa_common::telemetry::listed;

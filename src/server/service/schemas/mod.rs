@@ -15,11 +15,12 @@ pub mod state;
 
 pub use snapshot::{RegistrySnapshot, REGISTRY_BYTES_MAX, REGISTRY_RESERVE_BYTES};
 
-use super::{Cause, Problem, ProblemKind, Service, ServiceError};
+use super::{Cause, Service, ServiceError};
 use crate::router::Router;
 use balsa_common::ids::TimestampMs;
 use balsa_common::results::{CommandResult, Rejection};
 use balsa_common::telemetry::listed_up_to;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_state::catalog::{schema_id_at, TopicKind};
 use balsa_state::partition::{AppendCommand, PartitionCommand};
 use state::Change;

@@ -219,7 +219,8 @@ impl Topics<'_> {
         // Compaction may have been enabled through another node a moment ago.
         let is_enabled = compacts(self.router.catalog()) || compacts(self.service.newest_catalog().await?);
         let point = self.service.reads().agreed_tail(target).await?;
-        let stuck = self.service.monitoring().raised(crate::service::ProblemKind::CompactionStuck, target.group());
+        let stuck =
+            self.service.monitoring().raised(balsa_monitoring::problem::ProblemKind::CompactionStuck, target.group());
         let (state, stuck) = (self.compaction_of(target), stuck.map(|problem| problem.detail));
         let grown_bytes = self.compaction_growth(target.group());
         Ok(CompactionReport { is_enabled, start: point.start, tail: point.tail, state, stuck, grown_bytes })

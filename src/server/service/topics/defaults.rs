@@ -1,12 +1,12 @@
 //! The cluster's topic defaults, and the nodes whose configuration files disagree with them.
 
 use super::Topics;
-use crate::service::monitoring::zones::single_replica_note;
 use crate::service::{Cause, ServiceError};
 use balsa_access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::limits::TOPIC_PARTITIONS_MAX;
 use balsa_common::telemetry::listed;
+use balsa_monitoring::zones::single_replica_note;
 use balsa_state::catalog::{
     validate_zone, CatalogCommand, ConfigureTopic, SetCopyLimit, SetDefaultRetention, SetLeaderZones, TopicDefaults,
     INHERITED_RETENTION,

@@ -30,7 +30,7 @@ const fn settings(name: &'static str, paths: &'static [&'static str], unit_tests
 }
 
 /// A file belongs to the first that has it.
-pub const MODULES: [Module; 35] = [
+pub const MODULES: [Module; 38] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -79,6 +79,9 @@ pub const MODULES: [Module; 35] = [
     outer("kafka", &["src/kafka/"], "kafka::"),
     // The tests of the protocols also cover what is below them.
     outer("server/service", &["src/server/service/"], ""),
+    outer("archive", &["src/archive/"], ""),
+    outer("budget", &["src/budget/"], ""),
+    outer("monitoring", &["src/monitoring/"], ""),
     outer("server/other", &["src/server/", "src/registry/", "src/grpc/", "src/http/", "src/listener/"], ""),
     settings("node/config", &["src/node/config"], "node::config::"),
     outer("node", &["src/node/"], "node::"),

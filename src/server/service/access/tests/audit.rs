@@ -1,9 +1,10 @@
 //! What the log and the list of refusals say.
 
 use super::*;
-use crate::arrival::{Arrival, Port};
+use crate::arrival::Arrival;
 use crate::service::Cause;
 use crate::stub::callers::HOST;
+use balsa_budget::Port;
 use balsa_client::{NewTopic, NodeMark};
 use balsa_common::ids::{Incarnation, NodeId, Offset};
 use balsa_state::catalog::{SettingsChange, TopicDefaults};

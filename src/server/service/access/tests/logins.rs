@@ -1,13 +1,14 @@
 //! Certificates, passwords and tokens become callers.
 
 use super::*;
-use crate::arrival::{Arrival, Port};
+use crate::arrival::Arrival;
 use crate::router::Router;
 use crate::service::access::token::Token;
 use crate::stub::callers::client;
 use crate::stub::{at_once, StubNode, ME};
 use crate::tls::Tls;
 use balsa_access::Mechanism;
+use balsa_budget::Port;
 use balsa_common::ids::{LogIndex, Revision, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::watch;

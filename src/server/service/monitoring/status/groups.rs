@@ -2,8 +2,9 @@
 //! offset was trimmed.
 
 use crate::service::monitoring::Monitoring;
-use crate::service::{ConsumerLag, Problem, ProblemKind};
 use balsa_common::telemetry::listed_up_to;
+use balsa_monitoring::figures::ConsumerLag;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_state::catalog::Catalog;
 
 /// The most groups that a problem names.

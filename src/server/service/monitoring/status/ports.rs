@@ -2,9 +2,9 @@
 //! that expires soon.
 
 use crate::service::monitoring::Monitoring;
-use crate::service::{Problem, ProblemKind as Kind};
 use crate::tls::{DAY_MS, WARN_DAYS};
 use balsa_common::ids::NodeId;
+use balsa_monitoring::problem::{Problem, ProblemKind as Kind};
 use balsa_state::catalog::Catalog;
 use std::collections::BTreeSet;
 

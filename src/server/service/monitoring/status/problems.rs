@@ -3,12 +3,12 @@
 use super::reach::Unreached;
 use crate::router::Leader;
 use crate::service::monitoring::Monitoring;
-use crate::service::{Problem, ProblemKind as Kind};
 use balsa_client::PartitionStatus;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_group::driver::DriverStatus;
 use balsa_group::host::{DamagedReplica, Differing, LostRange};
 use balsa_group::quarantine::DivergenceKind;
+use balsa_monitoring::problem::{Problem, ProblemKind as Kind};
 use balsa_state::catalog::{balance, Catalog, CatalogPartition, IndexCheck};
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ impl Monitoring<'_> {
             |node| Problem { peer: Some(self.service.node()), ..Problem::of_node(Kind::NodeUnreachable, node) };
         problems.extend(minority.into_iter().chain(down.iter().copied().map(unreachable)));
         problems.extend(full.iter().map(|node| Problem::of_node(Kind::DiskFull, *node)));
-        problems.extend(super::health::problems(&self.service.health()));
+        problems.extend(balsa_monitoring::health::problems(&self.service.health()));
         if self.router.leader(GroupId::CATALOG) == Leader::Nobody {
             problems.push(Problem::new(Kind::MetadataLeaderless));
         }

@@ -3,11 +3,11 @@
 //! It cannot tell their failure from its own isolation. So it calls a node down only if it has a majority itself, and
 //! none of the nodes that responded reaches that node.
 
-use super::health::is_bridged;
 use crate::service::monitoring::Monitoring;
-use crate::service::{Problem, ProblemKind};
 use balsa_client::{NodeState, NodeStatus};
 use balsa_common::ids::NodeId;
+use balsa_monitoring::health::is_bridged;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_state::catalog::Catalog;
 use std::collections::BTreeSet;
 

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::service::tests::turns_given;
-use crate::service::{AffectedLog, ProblemKind, ProblemKind::*};
 use crate::stub::callers::KEYS;
 use crate::stub::serving::{small, ServingNode};
 use crate::stub::{at_once, registration, replica, StubNode};
@@ -12,6 +11,8 @@ use balsa_common::level::{Level, Program};
 use balsa_group::driver::DriverStatus;
 use balsa_group::host::{Differing, LostRange};
 use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
+use balsa_monitoring::problem::ProblemKind::*;
+use balsa_monitoring::problem::{AffectedLog, ProblemKind};
 use balsa_state::catalog::NodeMark;
 use balsa_state::catalog::{CatalogCommand, Members, NodeRegistration};
 use balsa_state::consumers::{ConsumersCommand, Generation, Member};

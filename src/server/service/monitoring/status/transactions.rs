@@ -3,10 +3,10 @@
 //! The partitions are the source, because the coordinator may be unavailable or may have lost the transaction.
 
 use crate::service::monitoring::Monitoring;
-use crate::service::{Problem, ProblemKind};
 use balsa_access::{Kind, Operation};
 use balsa_common::ids::ProducerId;
 use balsa_group::replica::Role;
+use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_state::catalog::Catalog;
 use balsa_state::partition::PartitionView;
 use balsa_state::MachineView;

@@ -24,7 +24,7 @@ pub(super) fn marker_above(key: &str) -> String {
     format!("archive/{}/enabled", key.split('/').nth(1).unwrap_or_default())
 }
 
-pub(crate) fn probes(cluster: ClusterId) -> String {
+pub fn probes(cluster: ClusterId) -> String {
     format!("archive/{cluster}/probes/")
 }
 

@@ -62,7 +62,7 @@ impl fmt::Display for ResourceUsage {
 }
 
 /// Sums the amounts of each client, and lists the largest.
-pub(crate) fn largest_users(
+pub fn largest_users(
     amounts: impl Iterator<Item = (ClientName, usize)>,
     text: impl Fn(usize) -> String,
 ) -> Option<String> {

@@ -45,7 +45,7 @@ impl Inventory {
 }
 
 /// Each object whose last entry is in another object of the same Raft group too, with that one. Newest first.
-pub(super) fn overlaps(objects: &[StoredObject]) -> Vec<[StoredObject; 2]> {
+pub fn overlaps(objects: &[StoredObject]) -> Vec<[StoredObject; 2]> {
     let log = |it: &StoredObject| (it.upload.group, it.upload.cluster.0);
     let (mut objects, mut pairs) = (Vec::from_iter(objects.iter().filter(|it| !it.is_page).copied()), Vec::new());
     objects.sort_by_key(|it| std::cmp::Reverse((log(it), it.last)));
@@ -215,7 +215,7 @@ impl Bucket {
     }
 
     /// The last of these objects that is wanted and verified. No trim may depend on a row that damage could have changed.
-    pub(super) async fn last_intact(
+    pub async fn last_intact(
         &self,
         folder: Folder,
         mut objects: Vec<StoredObject>,

@@ -127,7 +127,7 @@ impl ArchiveReader {
     }
 
     /// The same for a reader that will continue. It reads ahead whenever it enters a block at its beginning.
-    pub(super) async fn stream(&self, wanted: Wanted) -> Read<Vec<StoredFrame>> {
+    pub async fn stream(&self, wanted: Wanted) -> Read<Vec<StoredFrame>> {
         let found = self.find(wanted).await?;
         let is_entering = match wanted {
             Wanted::Offset(offset) => offset == found.before.offset && offset > self.list.first.offset,
@@ -159,7 +159,7 @@ impl ArchiveReader {
     }
 
     /// At least one batch, for an offset before the end of the archive.
-    pub(super) async fn batches(&self, from: Offset, bytes_max: usize) -> Read<Vec<ReadBatch>> {
+    pub async fn batches(&self, from: Offset, bytes_max: usize) -> Read<Vec<ReadBatch>> {
         let batches = StoredFrame::batches_in(&self.stream(Wanted::Offset(from)).await?, from, bytes_max);
         Some(batches)
             .filter(|batches| !batches.is_empty())
@@ -167,14 +167,14 @@ impl ArchiveReader {
     }
 
     /// Brings an entry's block into the cache. Returns the offset at which the block ends.
-    pub(super) async fn preload(&self, wanted: Wanted) -> Read<Offset> {
+    pub async fn preload(&self, wanted: Wanted) -> Read<Offset> {
         let Found { before, block } = self.find(wanted).await?;
         let Some((row, block)) = block else { return Ok(before.offset) };
         self.noted(&row, self.bucket.load(self.folder, &row, block.extent, Need::Soon).await).map(|_| block.to.offset)
     }
 
     /// The state with which an object begins.
-    pub(super) async fn base_of(&self, row: &Row) -> Read<Base> {
+    pub async fn base_of(&self, row: &Row) -> Read<Base> {
         let header = self.decoded(row, row.directory, |bytes| Block::all_in(bytes)?.first().copied()).await?;
         Ok(self.decoded(row, header.extent, SegmentHeader::decode).await?.base)
     }

@@ -1,6 +1,6 @@
 //! Converts problems to and from `balsa.v1`.
 
-use crate::service::{AffectedLog, Problem, ProblemKind, Severity};
+use crate::problem::{AffectedLog, Problem, ProblemKind, Severity};
 use balsa_common::ids::{LogIndex, NodeId, Offset};
 use balsa_common::wire;
 
@@ -42,7 +42,7 @@ impl From<Problem> for wire::Problem {
 }
 
 /// The problems in a peer's status.
-pub(super) fn of_peer(status: &wire::StatusResponse) -> Vec<Problem> {
+pub fn of_peer(status: &wire::StatusResponse) -> Vec<Problem> {
     status.problem_details.iter().cloned().filter_map(from_wire).collect()
 }
 

@@ -1,7 +1,7 @@
 //! Finds the beginnings and ends of gray faults in the health table.
 
 use super::EventKind;
-use crate::service::monitoring::status::SLOW_SYNC_MS;
+use crate::health::SLOW_SYNC_MS;
 use balsa_common::ids::NodeId;
 use balsa_peers::health::{Cause, HealthTable, LinkFault};
 use std::collections::BTreeSet;

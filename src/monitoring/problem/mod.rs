@@ -6,14 +6,19 @@ mod kinds;
 mod registry;
 #[cfg(test)]
 mod tests;
+mod wire;
 
 pub use kinds::{ProblemKind, Severity};
-pub(in crate::service) use registry::{listed, Registry, PARTITIONS_LISTED_MAX};
+pub use registry::{listed, Registry, PARTITIONS_LISTED_MAX};
+pub use wire::of_peer;
 
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset};
 use balsa_common::telemetry;
 use balsa_state::catalog::{Catalog, CatalogPartition};
 use std::fmt;
+
+/// Partitions that an error names.
+const NAMED_MAX: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -143,6 +148,15 @@ impl fmt::Display for Problem {
         fields
             .try_for_each(|(field, following)| write!(f, "{}{following}", self.field(field).as_deref().unwrap_or("?")))
     }
+}
+
+/// "access/0", "the cluster metadata, access/1, access/2 and 7 more".
+pub fn named(catalog: &Catalog, groups: &[GroupId]) -> String {
+    let name = |group: &GroupId| match catalog.partition(*group) {
+        Some(partition) => format!("{}/{}", partition.topic_name, partition.number),
+        None => "the cluster metadata".to_owned(),
+    };
+    telemetry::listed_up_to(NAMED_MAX, groups.iter().map(name))
 }
 
 /// The text before the first field, and each field's name with the text that follows it.

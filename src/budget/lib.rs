@@ -6,6 +6,8 @@
 //!   [`Budget::try_take`] for all claims after its first, and makes do with what it has.
 //! - While others wait, the connections that have stalled longest are closed. Without pressure, none is.
 //! - Each reservation belongs to a connection's [`Account`], so that a shortage can be reported with its cause.
+//!
+//! This crate knows no request and no protocol. What each request claims is decided in `balsa-server`.
 
 mod account;
 mod connections;
@@ -16,10 +18,9 @@ mod turns;
 mod usage;
 
 pub use account::{Account, Awaited, ClientName, ClientWait, OpenCall, Watched};
-pub use connections::{OpenConnection, OpenConnections, Registration, SparePlaces};
+pub use connections::{OpenConnection, OpenConnections, Port, Registration, SparePlaces};
 pub use resource::{Resource, SMALL_CLAIM_BYTES};
-pub(crate) use usage::largest_users;
-pub use usage::{Pressure, ResourceUsage};
+pub use usage::{largest_users, Pressure, ResourceUsage};
 
 use std::cmp::Reverse;
 use std::collections::btree_map::{BTreeMap, Entry};

@@ -1,5 +1,5 @@
 //! The objects that contain partitions' older entries. The partition's state lists them; `node::tasks::archive` decides what
-//! to upload and delete.
+//! to upload and delete, and the server's router decides which tier serves a request. This crate knows no running node.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -13,7 +13,6 @@
 //! | `manifest` | stores a topic's name and settings |
 //! | `object` | builds and verifies one object |
 //! | `reader` | searches one partition's list, and reads its objects |
-//! | `tiers` | decides which tier serves a request |
 
 mod bucket;
 mod cache;
@@ -24,17 +23,16 @@ mod object;
 mod reader;
 mod recovery;
 mod scan;
-mod tiers;
 mod window;
 
 pub use bucket::{is_damage, Bucket, Damage};
-pub use census::{Census, Unlisted};
+pub use census::{Census, Compared, Unlisted};
 pub use keys::Folder;
 pub use manifest::Manifest;
 pub use object::ObjectBuilder;
 pub use reader::{ArchiveReader, Wanted};
 pub use recovery::{continuation, last_run, Salvage};
-pub use scan::Inventory;
+pub use scan::{overlaps, Inventory};
 
 use balsa_state::partition::Upload;
 use balsa_storage::segments::SegmentsError;
@@ -52,12 +50,12 @@ pub struct Buckets {
 }
 
 impl Buckets {
-    pub(crate) fn new(open: Option<OpenStore>) -> Buckets {
+    pub fn new(open: Option<OpenStore>) -> Buckets {
         Buckets { open, ..Buckets::default() }
     }
 
     /// The first one is `random`, because a cluster on a copy of the disks repeats the original's terms.
-    pub(crate) fn next_nonce(&self, random: impl FnOnce() -> u64) -> u64 {
+    pub fn next_nonce(&self, random: impl FnOnce() -> u64) -> u64 {
         let mut nonces = locked(&self.nonces);
         if nonces.is_empty() {
             nonces.start = random() >> 1;
@@ -66,17 +64,17 @@ impl Buckets {
         nonces.end - 1
     }
 
-    fn is_own(&self, upload: Upload) -> bool {
+    pub fn is_own(&self, upload: Upload) -> bool {
         locked(&self.nonces).contains(&upload.nonce)
     }
 
     /// A bucket that shares nothing with the one in use.
-    pub(crate) fn open(&self, location: &str) -> Result<Bucket, String> {
+    pub fn open(&self, location: &str) -> Result<Bucket, String> {
         let open = self.open.as_ref().ok_or("this node has no object store")?;
         Ok(Bucket::new(location, open(location)?))
     }
 
-    fn shared(&self, location: &str) -> Result<Arc<Bucket>, String> {
+    pub fn shared(&self, location: &str) -> Result<Arc<Bucket>, String> {
         let mut current = locked(&self.current);
         match current.as_ref().filter(|bucket| bucket.location() == location) {
             Some(bucket) => Ok(bucket.clone()),
@@ -89,6 +87,6 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn unavailable(reason: impl ToString) -> SegmentsError {
+pub fn unavailable(reason: impl ToString) -> SegmentsError {
     SegmentsError::Unavailable { reason: reason.to_string() }
 }

@@ -2,8 +2,7 @@
 //!
 //! Only placement counts here. Nodes that are down have their own problems and alerts.
 
-use crate::service::nodes::named;
-use crate::service::{Problem, ProblemKind as Kind};
+use crate::problem::{named, Problem, ProblemKind as Kind};
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{Catalog, CatalogPartition, Members, NodeMark, Topic, TopicKind};
@@ -64,7 +63,7 @@ fn staying(catalog: &Catalog) -> impl Iterator<Item = NodeId> + '_ {
 }
 
 /// Empty in a cluster without zones.
-pub(super) async fn problems(catalog: &Catalog) -> Vec<Problem> {
+pub async fn problems(catalog: &Catalog) -> Vec<Problem> {
     let (zones, mut problems) = (catalog.zones(), Vec::new());
     if zones.is_empty() {
         return problems;
@@ -85,7 +84,7 @@ pub(super) async fn problems(catalog: &Catalog) -> Vec<Problem> {
 }
 
 /// Names the partitions that [`dependents`] leaves out.
-pub(crate) fn single_replica_note(catalog: &Catalog) -> Option<String> {
+pub fn single_replica_note(catalog: &Catalog) -> Option<String> {
     if catalog.zones().is_empty() {
         return None;
     }
@@ -96,7 +95,7 @@ pub(crate) fn single_replica_note(catalog: &Catalog) -> Option<String> {
 }
 
 /// Warns of the moves after which a partition depends on more zones than before.
-pub(crate) fn move_warnings(catalog: &Catalog, moves: &[(GroupId, Vec<NodeId>)]) -> Vec<String> {
+pub fn move_warnings(catalog: &Catalog, moves: &[(GroupId, Vec<NodeId>)]) -> Vec<String> {
     let mut worse = BTreeMap::<&Arc<str>, Vec<GroupId>>::new();
     for (raft_group, to) in moves {
         let after = catalog.zones().fatal(to, |_| true);
@@ -111,7 +110,7 @@ pub(crate) fn move_warnings(catalog: &Catalog, moves: &[(GroupId, Vec<NodeId>)])
 }
 
 /// The same for an operator's move, which the balancer may undo.
-pub(crate) fn manual_move_warnings(catalog: &Catalog, partition: &CatalogPartition, to: &[NodeId]) -> Vec<String> {
+pub fn manual_move_warnings(catalog: &Catalog, partition: &CatalogPartition, to: &[NodeId]) -> Vec<String> {
     let mut warnings = move_warnings(catalog, &[(partition.group, to.to_vec())]);
     let zones = Vec::from_iter(to.iter().filter_map(|node| catalog.zones().of(*node)));
     let counts = usable_zones(catalog).into_iter().map(|zone| zones.iter().filter(|it| **it == zone).count());
@@ -123,7 +122,7 @@ pub(crate) fn manual_move_warnings(catalog: &Catalog, partition: &CatalogPartiti
 }
 
 /// Warns if emptying a node leaves too few zones.
-pub(crate) fn last_node_warning(before: &Catalog, after: &Catalog) -> Option<String> {
+pub fn last_node_warning(before: &Catalog, after: &Catalog) -> Option<String> {
     let left = usable_zones(after);
     let zone = usable_zones(before).into_iter().find(|zone| !left.contains(zone))?;
     (left.len() < ZONES_NEEDED)
@@ -133,8 +132,8 @@ pub(crate) fn last_node_warning(before: &Catalog, after: &Catalog) -> Option<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stub::{replica, StubNode};
     use balsa_common::level::Level;
+    use balsa_server::stub::{replica, StubNode};
     use balsa_state::catalog::SetZone;
 
     /// One node for each letter; a dash has no zone.

@@ -3,10 +3,16 @@
 use super::resource::{CONNECTIONS, HANDSHAKES, HANDSHAKE_STEPS};
 use super::usage::Shortages;
 use super::{lock, Account, Budget, ClientName, Pressure, Resource, ResourceUsage};
-use crate::arrival::Port;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
+
+/// One of a node's two ports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Port {
+    Clients,
+    Nodes,
+}
 
 /// Clones share the list.
 #[derive(Clone)]

@@ -1,13 +1,13 @@
 //! Turns the health table into problems. Every node has the same table, so none of them is local.
 
-use crate::service::{Problem, ProblemKind as Kind};
+use crate::problem::{Problem, ProblemKind as Kind};
 use balsa_common::ids::NodeId;
 use balsa_peers::health::{HealthTable, LinkFault};
 
 /// A disk that is no worse than the others is named from this sync time on.
-pub(in crate::service::monitoring) const SLOW_SYNC_MS: u32 = 400;
+pub const SLOW_SYNC_MS: u32 = 400;
 
-pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
+pub fn problems(health: &HealthTable) -> Vec<Problem> {
     let mut problems = Vec::from_iter(health.demoted.iter().map(|node| Problem::of_node(Kind::NodeDemoted, *node)));
     problems.extend(health.closed_to_clients.iter().map(|node| Problem::of_node(Kind::ClientPortClosed, *node)));
     for (node, slowness) in &health.slow {
@@ -34,6 +34,6 @@ pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
 }
 
 /// Whether a third node reaches both of these.
-pub(super) fn is_bridged(health: &HealthTable, one: NodeId, other: NodeId) -> bool {
+pub fn is_bridged(health: &HealthTable, one: NodeId, other: NodeId) -> bool {
     health.running().iter().any(|node| [one, other].iter().all(|end| end != node && !health.is_down(*node, *end)))
 }

@@ -229,7 +229,7 @@ impl Bucket {
     }
 
     /// Gives a lookup up if the store is silent, because its request may name local partitions too. Its download continues.
-    pub(super) async fn unless_silent<T>(
+    pub async fn unless_silent<T>(
         &self,
         lookup: impl Future<Output = Result<T, SegmentsError>>,
     ) -> Result<T, SegmentsError> {

@@ -177,11 +177,11 @@ impl Account {
     }
 
     /// The size of its last read of records. The next one is probably alike.
-    pub(crate) fn last_read_bytes(&self) -> usize {
+    pub fn last_read_bytes(&self) -> usize {
         self.0.last_read_bytes.load(Relaxed) as usize
     }
 
-    pub(crate) fn note_read(&self, bytes: usize) {
+    pub fn note_read(&self, bytes: usize) {
         if bytes > 0 {
             self.0.last_read_bytes.store(bytes as u64, Relaxed);
         }

@@ -2,8 +2,8 @@
 //!
 //! A failing store is never reported as a trim, because consumers would skip to the end of the log.
 
-use super::{unavailable, ArchiveReader, Bucket, Folder, Wanted};
 use crate::router::Router;
+use balsa_archive::{unavailable, ArchiveReader, Bucket, Folder, Wanted};
 use balsa_common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs};
 use balsa_group::driver::{CommandError, ReadOutcome};
 use balsa_state::partition::{Archive, ArchiveCommand, PartitionCommand, PartitionView};
@@ -220,7 +220,7 @@ impl Router {
                 row = reader.object(Wanted::After(last.to.index)).await?;
                 let Some(next) = &row else { break };
                 match reader.base_of(next).await {
-                    Err(error) if super::is_damage(&error) => {}
+                    Err(error) if balsa_archive::is_damage(&error) => {}
                     base => return base.map(Some),
                 }
             }
@@ -230,7 +230,7 @@ impl Router {
                 let middle = LogIndex(unknown.start.midpoint(unknown.end));
                 let Some(row) = reader.object(Wanted::After(middle)).await? else { break };
                 match reader.base_of(&row).await {
-                    Err(error) if super::is_damage(&error) => unknown.start = row.to.index.0,
+                    Err(error) if balsa_archive::is_damage(&error) => unknown.start = row.to.index.0,
                     base => (unknown.end, found) = (row.from.index.0, Some(base?)),
                 }
             }
