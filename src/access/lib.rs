@@ -2,6 +2,8 @@
 //!
 //! A [`Right`] allows or denies a [`Subject`] a [`Permission`]: an operation on a set of resources of one kind. Kafka
 //! ACLs and etcd permissions both map to it. `state::access` stores and evaluates them.
+//!
+//! Logins, and the check of each request, are in `balsa-server`.
 
 mod change;
 mod issuer;

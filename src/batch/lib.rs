@@ -1,4 +1,5 @@
 //! The record batch: the unit that a client appends, the log orders and a reader receives, byte for byte. Pure.
+//! This crate neither stores nor sends a batch, and does not decode keys or values.
 //!
 //! The format is Kafka's record batch, version 2. Its checksum does not cover the base offset and the leader epoch, so
 //! the bytes that the client encoded are the same on the network, in the journal, in the segment and in the response.

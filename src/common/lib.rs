@@ -1,6 +1,7 @@
-//! Code shared by all of Balsa: ids, limits, results, time, wire messages and small data structures.
+//! What nearly every crate needs: ids, limits, results, time, telemetry, wire messages and small data structures.
 //!
-//! It knows nothing of Raft groups, storage or protocols.
+//! It knows nothing of Raft groups, storage, protocols, permissions or TLS. A change here rebuilds all of Balsa, so code
+//! that only a few crates need belongs elsewhere.
 
 pub mod background;
 pub mod backoff;

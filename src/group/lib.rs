@@ -1,4 +1,5 @@
 //! Consensus: a majority agrees on the order of a group's commands before any of them is acknowledged.
+//! This crate knows no particular state machine and no client protocol. Only `driver` and its jobs perform I/O.
 //!
 //! [`replica`] is the pure core: events in, effects out. It wraps the `raft` crate and keeps the rules that the
 //! crate leaves to its user:
@@ -30,7 +31,6 @@
 //! | [`machine`] | what a state machine owes the group |
 //! | [`observe`] | the simulator's view of all this |
 //!
-//! This crate knows no particular state machine and no client protocol. Only `driver` and its jobs perform I/O.
 //! `tests/scenarios/*.txt` describe the protocol's behaviour.
 
 mod cap;

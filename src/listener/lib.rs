@@ -1,5 +1,6 @@
 //! Accepts connections and dispatches them to the protocols. The client port serves gRPC, HTTP and Kafka. The peer port
-//! serves the peer links and forwarded gRPC and Kafka requests, and relays connections for other nodes.
+//! serves the peer links and forwarded gRPC and Kafka requests, and relays connections for other nodes. What a request
+//! means is left to the protocols, and outgoing connections to `balsa-net`.
 //!
 //! `capacity` limits the number of connections, and `trials` their lifetimes. `first_byte` detects the protocol and TLS.
 //! `authority` corrects a header that some gRPC clients get wrong. Each protocol builds its own responses. `named` adds

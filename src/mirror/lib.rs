@@ -1,7 +1,8 @@
 //! `balsa mirror`: copies topics from anything that speaks Kafka's protocol, and keeps every offset.
 //!
 //! The mirror has no state of its own. Each partition of the target knows its source and where the copy ends, and
-//! `notes` keeps the rest in the target's metadata.
+//! `notes` keeps the rest in the target's metadata. What a restore or a rebuild must decide in the same way belongs in
+//! `balsa-import`.
 //!
 //! - `command`: the command line.
 //! - `source`: a Kafka client for what a mirror needs, and its `client.properties`.

@@ -1,5 +1,6 @@
 //! A node. This is the only crate that constructs all components and shuts them down, each in a fixed order.
-//! `startup` constructs them; this file serves and stops.
+//! `startup` constructs them; this file serves and stops. The configuration and the background tasks are here too. Work on
+//! backups or on the directories of stopped nodes belongs in `balsa-backup`.
 //!
 //! Startup order: data directory, listeners, genesis, journal, peer links, driver, reconciler, service. Clients are
 //! refused until startup is complete, and the cluster's feature level has reached the floor. Shutdown order: transfer

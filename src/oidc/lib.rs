@@ -1,5 +1,6 @@
 //! Identity providers: verifies their tokens (`token`, `claims`, `keys`), fetches their keys (`discovery`), and gets tokens for the
-//! command line (`client_credentials`). It keeps no state, and no error contains a token.
+//! command line (`client_credentials`). It keeps no state, and no error contains a token. `balsa-server` decides what a
+//! token's user may do.
 
 mod claims;
 #[cfg(not(madsim))]

@@ -1,4 +1,4 @@
-//! The schema registry: Confluent's REST API, independent of the transport.
+//! The schema registry: Confluent's REST API, independent of the transport. The formats of schemas are in `balsa-schema`.
 //!
 //! `request` and `body` parse a call, and `permissions` authorizes it. `reads` answers from a snapshot of the `state`.
 //! For a write, `rules` decides on the changes and `commit` appends them to the log, which the service stores.

@@ -1,4 +1,5 @@
-//! An S3 bucket as a [`Disk`], as far as backups need one. Paths outside `s3://bucket` go to the local disk.
+//! An S3 bucket as a [`Disk`], as far as backups need one. Paths outside `s3://bucket` go to the local disk. The archive's
+//! object store is here too. This crate knows the layout of neither; `balsa-backup` and `balsa-archive` do.
 //!
 //! - A new file stays in memory, and is uploaded when it is renamed. After [`Disk::announce`] it is uploaded in parts.
 //! - Each directory is listed once. That gives the names and sizes of its files, so opening one takes no request.

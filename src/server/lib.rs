@@ -2,6 +2,7 @@
 //!
 //! [`service`] authorizes and executes operations, [`router`] finds leaders, and [`hop`] forwards requests to other nodes.
 //! The protocols are the crates above this one; [`rpc`] has what they share. This crate opens no port and no data directory.
+//! Code that needs neither the service nor the router belongs below it, as the archive's objects and the budgets do.
 
 pub mod arrival;
 pub mod coordinator;

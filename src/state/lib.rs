@@ -1,4 +1,5 @@
-//! The deterministic state machines, and the type through which replicas run them.
+//! The deterministic state machines, and the type through which replicas run them. Work that reads a clock, a disk or the
+//! network belongs in `balsa-server` or in a node's background tasks.
 //!
 //! Pure: a command and a state yield the same new state and result on every replica. A new state machine gets a
 //! directory next to `partition`, `catalog` and `keys`, and a variant in [`Machine`].
