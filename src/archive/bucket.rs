@@ -12,10 +12,11 @@ use balsa_storage::segments::SegmentsError;
 use balsa_storage::store::{Listing, Store, StoreError};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
 

@@ -10,9 +10,10 @@ use balsa_state::partition::Extent;
 use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::future::{FutureExt, Shared};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 

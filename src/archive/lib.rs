@@ -37,8 +37,9 @@ pub use scan::{overlaps, Inventory};
 use balsa_state::partition::Upload;
 use balsa_storage::segments::SegmentsError;
 use balsa_storage::store::OpenStore;
+use parking_lot::{Mutex, MutexGuard};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A node's way to the bucket. It allocates nothing until the cluster has an archive.
 #[derive(Default)]
@@ -84,7 +85,7 @@ impl Buckets {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 pub fn unavailable(reason: impl ToString) -> SegmentsError {

@@ -1,8 +1,8 @@
 //! Limits concurrent downloads to what the link carries in a second or two. If more shared it, all would time out together.
 
 use super::locked;
+use parking_lot::Mutex;
 use std::future::Future;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;

@@ -14,10 +14,11 @@ use balsa_terminal::Common;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use serde_json::{json, Value};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -144,7 +145,7 @@ async fn unary(load: Load, client: Client, number: u32, partitions: u32, window:
         ended.map_err(worker_failed)??;
     }
     let unary = Arc::into_inner(unary).expect("all workers have ended");
-    Ok(unary.measured.into_inner().expect("nobody panics while holding it"))
+    Ok(unary.measured.into_inner())
 }
 
 /// What the workers of one client share.
@@ -181,7 +182,7 @@ impl Unary {
             self.client.append(&self.load.topic, partition, batch, &AppendConditions::default()).await?;
             let acknowledged = Instant::now();
             if self.window.holds(acknowledged) {
-                let mut measured = self.measured.lock().expect("nobody panics while holding it");
+                let mut measured = self.measured.lock();
                 measured.note(acknowledged - due.unwrap_or(now), u64::from(self.load.batch));
             }
         }
@@ -252,7 +253,7 @@ async fn stream(
         }
         let (since, timestamp) = (moment.unwrap_or(now), clock.now());
         for _ in 0..=more {
-            due.lock().expect("nobody panics while holding it")[turn as usize].push_back(since);
+            due.lock()[turn as usize].push_back(since);
             for _ in 0..load.batch {
                 let record = RecordRef { value: Some(&value), timestamp, ..RecordRef::default() };
                 failed = producer.send(Outgoing { partition: Some(turn), record }).await.err();
@@ -280,7 +281,7 @@ async fn count(
     let mut measured = Measured::new()?;
     while let Some(first) = deliveries.next().await {
         let (mut next, mut done, now) = (Some(first), 0, Instant::now());
-        let mut due = due.lock().expect("nobody panics while holding it");
+        let mut due = due.lock();
         while let Some(delivery) = next {
             let appends = delivery.count.div_ceil(batch) as usize;
             let due = &mut due[delivery.partition as usize];

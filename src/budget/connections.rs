@@ -3,8 +3,9 @@
 use super::resource::{CONNECTIONS, HANDSHAKES, HANDSHAKE_STEPS};
 use super::usage::Shortages;
 use super::{lock, Account, Budget, ClientName, Pressure, Resource, ResourceUsage};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// One of a node's two ports.

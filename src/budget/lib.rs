@@ -22,11 +22,12 @@ pub use connections::{OpenConnection, OpenConnections, Port, Registration, Spare
 pub use resource::{Resource, SMALL_CLAIM_BYTES};
 pub use usage::{largest_users, Pressure, ResourceUsage};
 
+use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::collections::BTreeSet;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{timeout, Instant};
@@ -42,7 +43,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Clones share the resource.

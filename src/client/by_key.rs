@@ -7,7 +7,7 @@ use balsa_common::ids::{KeyVersion, Offset, TimestampMs};
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_common::wire::{self, append_to_key_request::Condition, records_client::RecordsClient};
 use bytes::Bytes;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 /// One record of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,7 +180,7 @@ impl Client {
         records: &[RecordRef<'_>],
         conditions: &KeyConditions,
     ) -> Result<KeyReceipt, ClientError> {
-        let idle = || self.shared.idle_sessions.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = || self.shared.idle_sessions.0.lock();
         let (session, last) = idle().pop().unwrap_or_else(|| (format!("{:032x}", super::unseeded_id()), 0));
         let request = wire::AppendToKeyRequest {
             topic: topic.into(),

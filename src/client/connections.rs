@@ -15,9 +15,9 @@ use super::{Leader, Topic};
 use balsa_common::ids::Term;
 use balsa_net::tls::Connector;
 use futures::future::{BoxFuture, FutureExt, Shared};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::transport::Endpoint;
@@ -146,7 +146,7 @@ impl Connections {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Returns the channel to `address`, and connects if there is none. Concurrent callers share one attempt, so a

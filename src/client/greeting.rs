@@ -26,17 +26,23 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// Why there is no connection, in words. Nothing was asked.
-pub(super) async fn connect(endpoint: Endpoint, tls: Option<&Connector>) -> Result<Channel, String> {
-    let (spoke, heard) = oneshot::channel();
-    let greeter = Greeter { dialer: Dialer::of(&endpoint, tls), spoke: Some(spoke) };
-    let channel = endpoint.connect_with_connector(greeter).await.map_err(|error| innermost_of(&error))?;
-    match tokio::time::timeout(TIMEOUT, heard).await {
-        Ok(Ok(Ok(()))) => Ok(channel),
-        // A server that refuses a client's certificate says so here.
-        Ok(Ok(Err(why))) if tls.is_some() => Err(why),
-        Ok(_) => Err("it closed the connection without responding: it does not appear to be a Balsa node".to_owned()),
-        Err(_) => Err(format!("it did not respond for {} s: it is stalled, or is not a Balsa node", TIMEOUT.as_secs())),
-    }
+pub(super) fn connect(endpoint: Endpoint, tls: Option<&Connector>) -> BoxFuture<'_, Result<Channel, String>> {
+    Box::pin(async move {
+        let (spoke, heard) = oneshot::channel();
+        let greeter = Greeter { dialer: Dialer::of(&endpoint, tls), spoke: Some(spoke) };
+        let channel = endpoint.connect_with_connector(greeter).await.map_err(|error| innermost_of(&error))?;
+        match tokio::time::timeout(TIMEOUT, heard).await {
+            Ok(Ok(Ok(()))) => Ok(channel),
+            // A server that refuses a client's certificate says so here.
+            Ok(Ok(Err(why))) if tls.is_some() => Err(why),
+            Ok(_) => {
+                Err("it closed the connection without responding: it does not appear to be a Balsa node".to_owned())
+            }
+            Err(_) => {
+                Err(format!("it did not respond for {} s: it is stalled, or is not a Balsa node", TIMEOUT.as_secs()))
+            }
+        }
+    })
 }
 
 type Spoke = oneshot::Sender<Result<(), String>>;

@@ -2,7 +2,8 @@
 //! only learned may meanwhile belong to another cluster, so a request to it names the cluster, and a foreign node refuses.
 
 use http::HeaderValue;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// In a request, the cluster that the client expects, or [`ANY_CLUSTER`]. In the response to the latter, the node's cluster.
 pub const CLUSTER_HEADER: &str = "balsa-cluster-id";
@@ -17,11 +18,11 @@ pub(crate) struct KnownCluster(Arc<Mutex<Option<HeaderValue>>>);
 
 impl KnownCluster {
     pub fn get(&self) -> Option<HeaderValue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     pub fn set(&self, id: &HeaderValue) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.as_ref() != Some(id) {
             // A copy, because the header shares the connection's read buffer.
             *known = HeaderValue::from_bytes(id.as_bytes()).ok();

@@ -1,7 +1,7 @@
 //! Deadlines, and the one source of randomness of a client.
 
 use balsa_common::random::Random;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,6 +50,6 @@ impl Jitter {
 
     /// The next number.
     pub(super) fn next(&self) -> u64 {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).draw()
+        self.0.lock().draw()
     }
 }

@@ -12,10 +12,10 @@ use balsa_common::wire::log_server::{Log, LogServer};
 use balsa_common::wire::producers_server::{Producers, ProducersServer};
 use balsa_common::wire::topics_server::{Topics, TopicsServer};
 use balsa_common::wire::{self, append_stream_response::Outcome as Answer};
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
-use std::sync::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::Stream;
@@ -100,7 +100,7 @@ impl Fake {
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut Partition) -> T) -> T {
-        f(&mut self.0.lock().unwrap())
+        f(&mut self.0.lock())
     }
 
     fn values(&self) -> Vec<String> {

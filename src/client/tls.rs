@@ -3,7 +3,8 @@
 use super::channel::Authorization;
 use balsa_net::tls::{certificates, Connector, Identity, Unfit};
 use base64::prelude::{Engine, BASE64_STANDARD};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// A certificate, key or authority that can't be used.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -79,7 +80,7 @@ impl Tls {
     pub fn with_token_source(self, source: impl Fn(bool) -> Result<Arc<str>, String> + Send + Sync + 'static) -> Tls {
         let last = Mutex::new(None::<(Arc<str>, http::HeaderValue)>);
         let source = move |was_refused| {
-            let (token, mut last) = (source(was_refused)?, last.lock().unwrap_or_else(PoisonError::into_inner));
+            let (token, mut last) = (source(was_refused)?, last.lock());
             let header = match last.take().filter(|(known, _)| *known == token) {
                 Some((_, header)) => header,
                 None => header(&format!("Bearer {}", token.trim())).map_err(|TlsError(why)| why)?,

@@ -2,8 +2,8 @@
 //!
 //! Only a child of `balsa up` sets them: no request or setting leads here.
 
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Claims one of the responses that the cluster is to lose. False once none is left.
@@ -25,7 +25,7 @@ pub fn sync_delay() -> Duration {
 
 /// Loses responses until `claim` returns false.
 pub fn lose_responses(claim: Claim) {
-    let mut current = CLAIM.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut current = CLAIM.lock();
     *current = Some(claim);
     HAS_CLAIM.store(true, Ordering::SeqCst);
 }
@@ -42,7 +42,7 @@ pub fn takes_response() -> bool {
     if !is_losing_responses() {
         return false;
     }
-    let mut current = CLAIM.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut current = CLAIM.lock();
     *current = current.take().filter(|claim| claim());
     HAS_CLAIM.store(current.is_some(), Ordering::SeqCst);
     current.is_some()

@@ -3,9 +3,10 @@
 //! Tokio's channel wakes receivers in a random order that cannot be seeded, so simulated runs would not be
 //! reproducible.
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The sender is gone.
@@ -23,7 +24,7 @@ struct Shared<T> {
 
 impl<T> Shared<T> {
     fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
+        self.value.read()
     }
 
     async fn changed_since(&self, seen: &mut u64) -> Result<(), Closed> {
@@ -117,7 +118,7 @@ impl<T> Sender<T> {
 
     /// Wakes who waits if `modify` says that it changed the value.
     pub fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-        let mut value = self.shared.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.shared.value.write();
         if !modify(&mut value) {
             return false;
         }

@@ -21,7 +21,8 @@ use balsa_server::rpc::deadline::Expiry;
 use balsa_server::rpc::transport::{self, Answer, Failure, Request, Routes};
 use balsa_server::rpc::{Entrance, Handler, Protocol, RequestLimit};
 use balsa_server::service::{Service, ServiceError};
-use std::sync::{Arc, Mutex, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tonic::Status;
 

@@ -11,9 +11,10 @@ use balsa_server::service::LocalKeys;
 use balsa_state::keys::{Change, KeyRange, Keys};
 use balsa_state::stepped::SteppedState;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::mpsc;
 
 /// News that wait for a stream before it is left out.
@@ -102,7 +103,7 @@ impl Feed {
 
     /// A place for a new stream, in the feed of these keys. That is the `present` one, unless nobody watches them yet.
     pub fn subscribe(present: &Mutex<Weak<Feed>>, keys: &LocalKeys) -> Subscription {
-        let mut present = present.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut present = present.lock();
         let feed = present
             .upgrade()
             .filter(|feed| feed.replica == keys.replica() && !feed.watched().is_closed)
@@ -117,7 +118,7 @@ impl Feed {
     }
 
     fn watched(&self) -> MutexGuard<'_, Watched> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watched.lock()
     }
 }
 

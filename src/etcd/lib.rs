@@ -37,7 +37,8 @@ use balsa_common::wire::etcd::etcdserverpb::ResponseHeader;
 use balsa_server::service::{KeysAt, LocalKeys, Reserved, Service};
 use errors::{to_status, NO_LEADER};
 use feed::Feed;
-use std::sync::{Arc, Mutex, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use tonic::{Response, Status};
 
 /// The release of etcd whose features are here.

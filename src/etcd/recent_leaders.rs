@@ -4,8 +4,8 @@ use super::queue::Queue;
 use balsa_common::wire::etcd::mvccpb::KeyValue;
 use balsa_state::keys::Keys;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 const KEPT_MAX: usize = 1_024;
 /// A larger result is not kept.
@@ -18,7 +18,7 @@ pub(super) struct RecentLeaders(Mutex<BTreeMap<(i64, Bytes), Option<KeyValue>>>)
 impl RecentLeaders {
     /// `revision` must be readable in `keys`.
     pub fn at(&self, queue: &Queue, keys: &Keys, revision: i64) -> Option<KeyValue> {
-        let (kept, id) = (|| self.0.lock().unwrap_or_else(PoisonError::into_inner), (revision, queue.prefix().clone()));
+        let (kept, id) = (|| self.0.lock(), (revision, queue.prefix().clone()));
         if let Some(known) = kept().get(&id) {
             return known.clone();
         }

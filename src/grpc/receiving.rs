@@ -17,9 +17,10 @@ use balsa_state::catalog::QuotaKind;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
 use prost::Message;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep_until, Instant};
@@ -68,7 +69,7 @@ pub(super) fn diverted<T>(
     request: &tonic::Request<T>,
     notices: mpsc::Sender<()>,
 ) -> Option<BoxStream<'static, Result<AppendStreamRequest, Status>>> {
-    let mut incoming = request.extensions().get::<Diverted>()?.0.lock().ok()?.take()?;
+    let mut incoming = request.extensions().get::<Diverted>()?.0.lock().take()?;
     let gone = notices.clone();
     incoming.notices = request.metadata().contains_key(THROTTLE_NOTICES_HEADER).then(|| (notices, Instant::now()));
     Some(incoming.appends_until(async move { gone.closed().await }))

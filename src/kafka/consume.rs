@@ -14,7 +14,6 @@ use balsa_server::service::{CatalogRead, Cause, Found, Position, ServiceError, T
 use futures::future::join_all;
 use std::cmp::Reverse;
 use std::future::Future;
-use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -94,7 +93,7 @@ impl Handlers {
             }
         }
         // Those that were left out longest go first, so that none starves.
-        let left_out = || header.caller.left_out.lock().unwrap_or_else(PoisonError::into_inner);
+        let left_out = || header.caller.left_out.lock();
         let earlier = std::mem::take(&mut *left_out());
         reads.sort_by_key(|(position, _)| Reverse(earlier.get(&position.target.group())));
         let (positions, slots): (Vec<Position>, Vec<Slot>) = reads.into_iter().unzip();

@@ -12,7 +12,6 @@ use balsa_budget::Reservation;
 use balsa_common::limits::PARTITIONS_MAX;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::PoisonError;
 
 const NO_SESSION: i32 = 0;
 /// The epochs of full requests, which open a session or use none.
@@ -84,7 +83,7 @@ impl Handlers {
         header: &Header,
         mut request: FetchRequest,
     ) -> (FetchResponse, Vec<Reservation>) {
-        let slot = || header.caller.fetch_session.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = || header.caller.fetch_session.lock();
         let (id, has_topic_ids) = (request.session_id, header.version >= RECORDS_BY_ID);
         let named = slot().take_if(|session| session.id == id).filter(|session| session.has_topic_ids == has_topic_ids);
         let session = match (id, request.session_epoch) {

@@ -12,8 +12,9 @@ use super::Handlers;
 use balsa_common::ids::{GroupId, Term};
 use balsa_common::limits::PARTITIONS_MAX;
 use balsa_server::service::Target;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The terms that this node has reported, but the cluster metadata lacks. A leader may fail before it is recorded there.
 #[derive(Clone, Default)]
@@ -32,7 +33,7 @@ impl Handlers {
     /// The term to report for a partition, given that of its leader, if it has one. It never falls while the node runs.
     pub(super) fn term_to_report(&self, group: GroupId, of_leader: Option<Term>) -> Term {
         let reads = self.service.reads();
-        let mut unrecorded = self.unrecorded_terms.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unrecorded = self.unrecorded_terms.0.lock();
         let recorded = reads.recorded_term(group).unwrap_or_default();
         let Some(term) = unrecorded.remove(&group).max(of_leader).filter(|term| *term > recorded) else {
             return recorded;

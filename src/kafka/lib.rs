@@ -95,7 +95,7 @@ struct Handlers {
     service: Service,
     options: KafkaOptions,
     sessions: ConnectionSessions,
-    renewal: Option<std::sync::Mutex<renewal::Renewal>>,
+    renewal: Option<parking_lot::Mutex<renewal::Renewal>>,
     fetch_sessions_opened: Arc<AtomicU32>,
     unrecorded_terms: UnrecordedTerms,
 }

@@ -12,7 +12,6 @@ use super::Handlers;
 use balsa_budget::{Reservation, SMALL_CLAIM_BYTES};
 use balsa_server::service::ServiceError;
 use bytes::Bytes;
-use std::sync::PoisonError;
 
 /// Enough to describe the configuration of all topics of the largest cluster, with synonyms.
 const REQUEST_MEMORY_BYTES_MAX: usize = 128 << 20;
@@ -38,7 +37,7 @@ impl Handlers {
     }
 
     pub(super) fn count_memory(&self, header: &Header, bytes: usize) -> Result<(), End> {
-        let mut memory = header.memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memory = header.memory.lock();
         memory.bytes += bytes;
         if memory.bytes > REQUEST_MEMORY_BYTES_MAX {
             return Err(End::TooLarge { request: header.request_name(), bytes_max: REQUEST_MEMORY_BYTES_MAX });

@@ -7,7 +7,6 @@ use super::connection::{End, Header};
 use super::errors::{COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE};
 use super::messages::{FindCoordinatorResponse, MetadataResponse};
 use super::Handlers;
-use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -35,7 +34,7 @@ impl Lookup for FindCoordinatorResponse {
 impl Handlers {
     /// Returns the response, or ends the connection if its client should ask another node.
     pub(super) fn unless_isolated<R: Lookup>(&self, header: &Header, response: R) -> Result<R, End> {
-        let mut since = header.caller.leaderless_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = header.caller.leaderless_since.lock();
         if !self.service.may_be_isolated() {
             *since = None;
         } else if response.lacks_leader() && since.get_or_insert_with(Instant::now).elapsed() >= GRACE {

@@ -20,10 +20,10 @@ use balsa_server::hop::{Hop, A_NODE};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -59,7 +59,7 @@ impl Others {
     }
 
     pub async fn ask(&self, hop: &Hop, request: Vec<Bytes>) -> io::Result<Bytes> {
-        let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = || self.open.lock();
         let kept = open().remove(&hop.node());
         let kept = kept.and_then(|(mut connection, caller)| is_open(&mut connection).then_some((connection, caller)));
         let mut connection = match kept {

@@ -15,7 +15,6 @@ use balsa_server::service::{Acknowledgement, Cause, Service, ServiceError};
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
 use std::future::{ready, Future};
-use std::sync::PoisonError;
 use tokio::time::Instant;
 
 /// With `acks=0` the client expects no response.
@@ -70,7 +69,7 @@ impl Handlers {
                 "acks must be 0, 1 or all; Balsa replicates to a majority in each case",
             )),
         };
-        let first_batches = || header.caller.first_batches.lock().unwrap_or_else(PoisonError::into_inner);
+        let first_batches = || header.caller.first_batches.lock();
         let mut elsewhere = first_batches().hold_back(&mut request.topics);
         if refused.is_none() && self.forwards_requests(header) {
             request.timeout_ms = patience::timeout_ms_until(deadline);

@@ -12,8 +12,8 @@ use super::messages::*;
 use super::Handlers;
 use balsa_common::limits::STRANGER_MS_MAX;
 use balsa_server::service::{Cause, Service};
+use parking_lot::{Mutex, MutexGuard};
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::time::{sleep, timeout};
@@ -36,7 +36,7 @@ impl Renewal {
 
 impl Handlers {
     fn renewal(&self) -> Option<MutexGuard<'_, Renewal>> {
-        Some(self.renewal.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(self.renewal.as_ref()?.lock())
     }
 
     /// For operations that check the login's expiry again.

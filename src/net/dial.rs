@@ -9,8 +9,10 @@ pub use real::{dial, tcp_connector, Dialer, Stream, TcpConnector};
 pub use tokio::net::TcpStream as Stream;
 
 use crate::tls::Connector;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 use tonic::transport::{Channel, Endpoint, Error};
@@ -23,7 +25,7 @@ impl Channels {
     /// # Errors
     /// If there is none to this address yet, and `make` fails.
     pub fn to<E>(&self, address: &Arc<str>, make: impl FnOnce() -> Result<Channel, E>) -> Result<Channel, E> {
-        let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.0.lock();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
@@ -41,14 +43,16 @@ impl fmt::Debug for Channels {
 ///
 /// # Errors
 /// If nobody takes the connection in time.
-pub async fn connect(endpoint: &Endpoint, tls: Option<&Connector>) -> Result<Channel, Error> {
-    #[cfg(not(madsim))]
-    return endpoint.connect_with_connector(Dialer::of(endpoint, tls)).await;
-    #[cfg(madsim)]
-    match tls {
-        Some(tls) => match *tls {},
-        None => endpoint.connect().await,
-    }
+pub fn connect<'a>(endpoint: &'a Endpoint, tls: Option<&'a Connector>) -> BoxFuture<'a, Result<Channel, Error>> {
+    Box::pin(async move {
+        #[cfg(not(madsim))]
+        return endpoint.connect_with_connector(Dialer::of(endpoint, tls)).await;
+        #[cfg(madsim)]
+        match tls {
+            Some(tls) => match *tls {},
+            None => endpoint.connect().await,
+        }
+    })
 }
 
 /// A channel that connects on first use, and reconnects after a failure.
@@ -126,19 +130,21 @@ mod real {
     }
 
     /// `limit` is divided among the addresses that the name has.
-    pub(super) async fn dial_with(
+    pub(super) fn dial_with<'a>(
         tcp: TcpConnector,
         server: Uri,
         limit: Option<Duration>,
-        tls: Option<&Connector>,
-        protocol: Option<&[u8]>,
-    ) -> Result<Stream, StdError> {
-        let relayed_to = server.authority().and_then(|authority| relay::target(authority.as_str()));
-        let mut stream = dial_host(tcp, server, limit, tls, protocol).await?;
-        if let Some(node) = relayed_to {
-            stream.write_all(&relay::preamble(node)).await?;
-        }
-        Ok(stream)
+        tls: Option<&'a Connector>,
+        protocol: Option<&'a [u8]>,
+    ) -> BoxFuture<'a, Result<Stream, StdError>> {
+        Box::pin(async move {
+            let relayed_to = server.authority().and_then(|authority| relay::target(authority.as_str()));
+            let mut stream = dial_host(tcp, server, limit, tls, protocol).await?;
+            if let Some(node) = relayed_to {
+                stream.write_all(&relay::preamble(node)).await?;
+            }
+            Ok(stream)
+        })
     }
 
     async fn dial_host(

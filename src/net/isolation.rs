@@ -4,11 +4,11 @@
 //! Clients still reach it. Only a child of `balsa up` calls [`set_cuts`]: no request or setting leads there.
 
 use futures::future::{BoxFuture, FutureExt};
+use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::task::{ready, Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -23,14 +23,14 @@ static CHANGED: Notify = Notify::const_new();
 /// link is cut once both of its ends name each other.
 pub fn set_cuts(is_isolated: bool, addresses: Vec<SocketAddr>) {
     let has_cuts = is_isolated || !addresses.is_empty();
-    *CUTS.lock().unwrap_or_else(PoisonError::into_inner) = (is_isolated, addresses);
+    *CUTS.lock() = (is_isolated, addresses);
     HAS_CUTS.store(has_cuts, Ordering::SeqCst);
     CHANGED.notify_waiters();
 }
 
 fn is_cut(node: &SocketAddr) -> bool {
     HAS_CUTS.load(Ordering::SeqCst) && {
-        let (is_isolated, addresses) = &*CUTS.lock().unwrap_or_else(PoisonError::into_inner);
+        let (is_isolated, addresses) = &*CUTS.lock();
         *is_isolated || addresses.contains(node)
     }
 }

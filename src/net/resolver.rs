@@ -4,10 +4,11 @@
 
 use futures::future::{BoxFuture, FutureExt};
 use hyper_util::client::legacy::connect::dns::Name;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,7 +41,7 @@ impl tonic::codegen::Service<Name> for Resolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = NAMES.lock();
         if names.len() >= NAMES_MAX {
             names.clear();
         }

@@ -23,7 +23,6 @@ use balsa_group::timing;
 use balsa_kafka::KafkaOptions;
 use balsa_listener::{Listener, ListenerOptions};
 use balsa_peers::{Events, PeerIdentity, PeerServer, Peers, PeersOptions};
-use balsa_server::event_loops;
 use balsa_server::router::Router;
 use balsa_server::service::{ClientPorts, Service};
 use balsa_server::tls::{Tls, TlsMode};
@@ -296,7 +295,7 @@ impl Starting<'_> {
         }
         let replica = |group: &GroupId| (*group, ReplicaId::new(dir.node(), recovered.groups[group].generation));
         let (count, damaged) = (segments.intact.len(), segments.damaged.keys().map(replica).collect());
-        let (driver, failed) = event_loops::start(options, connections, recovered, segments, log.clone()).await?;
+        let (driver, failed) = balsa_loops::start(options, connections, recovered, segments, log.clone()).await?;
         info!(log, "replicas are up"; "ms" => begun.elapsed().as_millis() as u64, "replicas" => count,
             "event_loops" => world.loops);
         Ok(Groups { driver, failed, peers, journal, sequences, elected, left, damaged })
@@ -358,7 +357,7 @@ impl Starting<'_> {
         let (mut journal, mut recovered) = open_journal(dir, self.world, log).await?;
         tombstones::forget(&mut journal, &mut recovered);
         let (options, begun) = (self.host_options(dir, &journal), Instant::now());
-        let segments = event_loops::open(&self.world.disk, &options, &recovered, log).await?;
+        let segments = balsa_loops::open(&self.world.disk, &options, &recovered, log).await?;
         Ok(Stored { journal, recovered, options, segments, begun })
     }
 

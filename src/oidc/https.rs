@@ -2,6 +2,7 @@
 
 use balsa_common::telemetry::chain;
 use balsa_net::https;
+use futures::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde_json::Value;
@@ -65,39 +66,41 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
 }
 
 /// A POST if there is a `form`, and otherwise a GET. Unless `ca` is empty, only its certificates are trusted.
-pub(crate) async fn request(
-    url: &Url,
-    ca: &str,
+pub(crate) fn request<'a>(
+    url: &'a Url,
+    ca: &'a str,
     authorization: Option<String>,
     form: Option<String>,
-) -> Result<Value, FetchError> {
-    let tls = https::trusting(Some(ca.as_bytes()).filter(|pem| !pem.is_empty()))
-        .map_err(|error| FetchError::Invalid(format!("cannot use the provider's CA: {error}")))?;
-    let mut request = http::Request::get(url.as_str()).header(USER_AGENT, "balsa").header(ACCEPT, "*/*");
-    if form.is_some() {
-        request = request.method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-    }
-    if let Some(authorization) = authorization {
-        request = request.header(AUTHORIZATION, authorization);
-    }
-    let request = request.body(form.unwrap_or_default()).map_err(|error| FetchError::of_transport(url, &error))?;
-    let client = https::client(&tls).map_err(FetchError::Invalid)?;
-    let exchange = async {
-        let (head, body) =
-            client.request(request).await.map_err(|error| FetchError::of_transport(url, &error))?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX)
-            .collect()
-            .await
-            .map_err(|error| FetchError::of_transport(url, &*error))?;
-        Ok((head.status.as_u16(), body.to_bytes()))
-    };
-    let timed_out = |_| Err(FetchError::Unreachable { url: url.to_string(), why: "timed out".into() });
-    let (status, body) = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out)?;
-    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let code = json["error"].as_str().filter(|code| code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_')));
-    match status {
-        200 if json.is_object() => Ok(json),
-        200 => Err(FetchError::Invalid(format!("the response of {url} is not a JSON object"))),
-        _ => Err(FetchError::Status { url: url.to_string(), status, code: code.map(String::from) }),
-    }
+) -> BoxFuture<'a, Result<Value, FetchError>> {
+    Box::pin(async move {
+        let tls = https::trusting(Some(ca.as_bytes()).filter(|pem| !pem.is_empty()))
+            .map_err(|error| FetchError::Invalid(format!("cannot use the provider's CA: {error}")))?;
+        let mut request = http::Request::get(url.as_str()).header(USER_AGENT, "balsa").header(ACCEPT, "*/*");
+        if form.is_some() {
+            request = request.method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        }
+        if let Some(authorization) = authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let request = request.body(form.unwrap_or_default()).map_err(|error| FetchError::of_transport(url, &error))?;
+        let client = https::client(&tls).map_err(FetchError::Invalid)?;
+        let exchange = async {
+            let (head, body) =
+                client.request(request).await.map_err(|error| FetchError::of_transport(url, &error))?.into_parts();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX)
+                .collect()
+                .await
+                .map_err(|error| FetchError::of_transport(url, &*error))?;
+            Ok((head.status.as_u16(), body.to_bytes()))
+        };
+        let timed_out = |_| Err(FetchError::Unreachable { url: url.to_string(), why: "timed out".into() });
+        let (status, body) = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out)?;
+        let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let code = json["error"].as_str().filter(|code| code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_')));
+        match status {
+            200 if json.is_object() => Ok(json),
+            200 => Err(FetchError::Invalid(format!("the response of {url} is not a JSON object"))),
+            _ => Err(FetchError::Status { url: url.to_string(), status, code: code.map(String::from) }),
+        }
+    })
 }

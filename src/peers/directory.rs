@@ -14,9 +14,10 @@ use balsa_common::level::Level;
 use balsa_common::limits;
 use balsa_common::watch;
 use balsa_net::relay;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{mpsc, Notify, Semaphore};
 
 /// Smaller messages may use the whole queue.
@@ -114,7 +115,7 @@ pub(super) struct FarEnds {
 
 impl Directory {
     pub fn coordination(&self) -> MutexGuard<'_, Vec<GroupId>> {
-        self.coordination.lock().unwrap_or_else(PoisonError::into_inner)
+        self.coordination.lock()
     }
 
     /// The peer of that number, if one was ever known.
@@ -137,7 +138,7 @@ impl Directory {
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Peer>>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 
     /// What the catalog says of `node`, and as of which revision.

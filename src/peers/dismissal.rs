@@ -8,7 +8,8 @@ use super::sequences::RolledBack;
 use super::{wire, PeerIdentity, Peers};
 use balsa_common::ids::NodeId;
 use futures::future::join_all;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use parking_lot::Mutex;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -70,7 +71,7 @@ pub(super) struct Dismissals {
 impl Dismissals {
     /// What a caller is told if a recovery has given it up.
     pub fn given_up(&self, hello: &wire::Hello, me: &PeerIdentity) -> Option<Dismissal> {
-        let ids = self.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let ids = self.given_up.lock();
         let is_named = ids.iter().any(|id| id[..] == hello.cluster_id[..] || id[..] == hello.incarnation[..]);
         is_named.then(|| {
             let (node, cluster) = (hello.node_id, me.cluster_id);
@@ -89,7 +90,7 @@ impl Dismissals {
 impl Peers {
     /// Sets the clusters and incarnations that the catalog lists as retired.
     pub fn set_given_up(&self, ids: Vec<[u8; 16]>) {
-        *self.shared.dismissals.given_up.lock().unwrap_or_else(PoisonError::into_inner) = ids;
+        *self.shared.dismissals.given_up.lock() = ids;
     }
 
     /// Why this node must not serve, if another one said so.

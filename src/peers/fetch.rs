@@ -10,6 +10,7 @@ use super::{connect, wire, PeerEvent, Peers, Shared, GREETING_TIMEOUT};
 use balsa_common::ids::{GroupId, LogIndex, NodeId};
 use balsa_common::telemetry::chain;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use slog::debug;
 use std::future::Future;
 use std::sync::Arc;
@@ -90,26 +91,30 @@ impl Peers {
     }
 }
 
-async fn ask(shared: &Shared, node: NodeId, group: GroupId, piece: Piece) -> Result<Bytes, String> {
-    let peer = shared.directory.find(node).ok_or("the peer is unknown")?;
-    let address = peer.up.borrow().clone().ok_or("the peer is not connected")?;
-    let incarnation = peer.known.borrow().incarnation().ok_or("the peer left the cluster")?;
-    let mut client = connect(&address, shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
-    let (from, end) = match piece {
-        Piece::Frames { from, end } => (from, end),
-        Piece::Base { index } | Piece::Snapshot { index, .. } => (index.next(), index.next()),
-        Piece::Size => (PAST_ALL, PAST_ALL),
-        Piece::End => (PAST_ALL_BUT_ONE, PAST_ALL_BUT_ONE),
-        Piece::PreviousEnd => (PAST_ALL_BUT_TWO, PAST_ALL_BUT_TWO),
-    };
-    let snapshot_position = if let Piece::Snapshot { position, .. } = piece { Some(position) } else { None };
-    let hello = Some(shared.hello(node));
-    let answer =
-        client.fetch(wire::FetchRequest { hello, group: group.0, from: from.0, end: end.0, snapshot_position }).await;
-    let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
-    let as_of = shared.directory.revision();
-    check_answerer(&shared.me, answer.hello, node, incarnation, as_of).map_err(|error| error.to_string())?;
-    Ok(answer.piece)
+fn ask(shared: &Shared, node: NodeId, group: GroupId, piece: Piece) -> BoxFuture<'_, Result<Bytes, String>> {
+    Box::pin(async move {
+        let peer = shared.directory.find(node).ok_or("the peer is unknown")?;
+        let address = peer.up.borrow().clone().ok_or("the peer is not connected")?;
+        let incarnation = peer.known.borrow().incarnation().ok_or("the peer left the cluster")?;
+        let mut client =
+            connect(&address, shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
+        let (from, end) = match piece {
+            Piece::Frames { from, end } => (from, end),
+            Piece::Base { index } | Piece::Snapshot { index, .. } => (index.next(), index.next()),
+            Piece::Size => (PAST_ALL, PAST_ALL),
+            Piece::End => (PAST_ALL_BUT_ONE, PAST_ALL_BUT_ONE),
+            Piece::PreviousEnd => (PAST_ALL_BUT_TWO, PAST_ALL_BUT_TWO),
+        };
+        let snapshot_position = if let Piece::Snapshot { position, .. } = piece { Some(position) } else { None };
+        let hello = Some(shared.hello(node));
+        let answer = client
+            .fetch(wire::FetchRequest { hello, group: group.0, from: from.0, end: end.0, snapshot_position })
+            .await;
+        let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
+        let as_of = shared.directory.revision();
+        check_answerer(&shared.me, answer.hello, node, incarnation, as_of).map_err(|error| error.to_string())?;
+        Ok(answer.piece)
+    })
 }
 
 /// Serves one question.

@@ -30,11 +30,12 @@ use balsa_net::tls::Connector;
 use bytes::Bytes;
 use directory::{Directory, Peer};
 use dismissal::Dismissals;
+use parking_lot::Mutex;
 use slog::{debug, warn, Logger};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -299,7 +300,7 @@ impl Peers {
         *self.coordination_groups() = groups;
     }
 
-    pub fn coordination_groups(&self) -> std::sync::MutexGuard<'_, Vec<GroupId>> {
+    pub fn coordination_groups(&self) -> parking_lot::MutexGuard<'_, Vec<GroupId>> {
         self.shared.directory.coordination()
     }
 
@@ -365,7 +366,7 @@ impl Peers {
     /// dropped.
     pub async fn shutdown(&self) {
         self.life.stage.send_replace(Stage::Flushing);
-        let links = std::mem::take(&mut *self.shared.links.lock().unwrap_or_else(|poisoned| poisoned.into_inner()));
+        let links = std::mem::take(&mut *self.shared.links.lock());
         let deadline = tokio::time::Instant::now() + FLUSH_TIMEOUT;
         for link in links {
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
@@ -396,7 +397,7 @@ impl Drop for CutOnDrop {
 impl Shared {
     /// Learns of a node that was not known, or that joined since; its tasks start if there are none.
     fn meet(self: &Arc<Shared>, node: NodeId, address: PeerAddress, as_of: Revision) -> Arc<Peer> {
-        let mut links = self.links.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut links = self.links.lock();
         let known = self.directory.find(node);
         let peer = known.unwrap_or_else(|| {
             let (peer, ends) = Peer::new(node, self.configured.get(&node).cloned());
@@ -423,7 +424,7 @@ impl Shared {
 
     /// Logs why somebody was refused; a reason that was among the last only for those who debug.
     fn log_rejection(&self, reason: &str) {
-        let mut logged = self.rejections.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut logged = self.rejections.lock();
         if logged.iter().any(|logged| logged == reason) {
             debug!(self.log, "peer refused again"; "reason" => reason);
         } else {

@@ -11,10 +11,11 @@
 use super::wire::{self, Run};
 use balsa_common::ids::{Incarnation, NodeId};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A node greets with so many runs. Of older ones a peer checks only the sequence.
 const RUNS_MAX: usize = 16;
@@ -132,7 +133,7 @@ impl Sequences {
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, wire::Reported>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 }
 

@@ -18,10 +18,11 @@ use balsa_common::telemetry::chain;
 use balsa_common::watch;
 use balsa_net::tls::Connector;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use slog::{debug, error, Logger};
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{broadcast, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tonic::{Request, Response, Status, Streaming};
@@ -111,7 +112,7 @@ impl PeerServer {
 
     /// What to say to those who introduce themselves from now on.
     pub fn introduce_as(&self, introduction: Introduction) {
-        *self.state.introduction.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(introduction);
+        *self.state.introduction.lock() = Some(introduction);
     }
 
     /// Completes once a member of some cluster has tried to reach a node at this address.
@@ -147,7 +148,7 @@ impl PeerServer {
     /// The same, and waits a moment for the connections to end.
     pub(super) async fn close(&self) {
         self.stop();
-        let server = self.server.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
+        let server = self.server.lock().take();
         if let Some(mut server) = server {
             if tokio::time::timeout(FLUSH_TIMEOUT, &mut server).await.is_err() {
                 server.abort();
@@ -230,7 +231,7 @@ impl Peers for PeerService {
 
     async fn introduce(&self, said: Request<wire::Introduction>) -> Result<Response<wire::Introduction>, Status> {
         let to = NodeId(said.into_inner().node_id);
-        let introduction = self.state.introduction.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone();
+        let introduction = self.state.introduction.lock().clone();
         let ours = introduction.ok_or_else(|| Status::unavailable("the node is still starting"))?;
         Ok(Response::new(ours.to_wire(to)))
     }
@@ -319,7 +320,7 @@ mod tests {
         let (lines, error) = (Lines::default(), tonic::transport::Endpoint::from_shared("no url").unwrap_err());
         let expected = format!("ERRO the peer listener failed reason={}", chain(&error));
         let server = PeerServer::start(ANY_PORT, None, lines.log(), |_, _| async { Err(error) });
-        let serving = server.server.lock().unwrap().take();
+        let serving = server.server.lock().take();
         serving.unwrap().await.unwrap();
         assert_eq!(lines.take(), [expected]);
     }

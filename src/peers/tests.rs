@@ -277,7 +277,7 @@ async fn the_last_reasons_of_refusals_are_remembered_once_each() {
     let (peers, _events) = node().await;
     let refuse = |node| {
         assert!(call(&peers, hello(node)).is_err());
-        let remembered = peers.shared.rejections.lock().unwrap();
+        let remembered = peers.shared.rejections.lock();
         (remembered.len(), remembered[0].starts_with(&format!("node {node} ")))
     };
     assert_eq!([20, 21, 20].map(refuse), [(1, true), (2, true), (2, false)]);

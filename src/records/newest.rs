@@ -9,9 +9,9 @@ use balsa_common::ids::{Offset, TimestampMs};
 use balsa_terminal::exit::Failure;
 use futures::future::try_join_all;
 use futures::{stream, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 const PARTITIONS_AT_ONCE: usize = 16;
 
@@ -105,13 +105,13 @@ pub(super) async fn newest(
     stale: bool,
 ) -> Result<Vec<Chunk>, Failure> {
     let kept = Mutex::new(Kept::of(wanted));
-    let add = |chunk| kept.lock().unwrap_or_else(PoisonError::into_inner).add(chunk);
+    let add = |chunk| kept.lock().add(chunk);
     let reads = ends.iter().map(|end| async move {
         let from = end.back(client, topic, wanted, stale).await?;
         end.read(client, topic, from..end.stable, stale, add).await
     });
     stream::iter(Vec::from_iter(reads)).buffer_unordered(PARTITIONS_AT_ONCE).try_collect::<()>().await?;
-    Ok(kept.into_inner().unwrap_or_else(PoisonError::into_inner).chunks())
+    Ok(kept.into_inner().chunks())
 }
 
 /// The newest records of those added.

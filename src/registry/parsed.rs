@@ -4,8 +4,9 @@ use super::error::{Code, RegistryError, Result};
 use super::references::resolve;
 use super::state::{Definition, Registry};
 use balsa_schema::{Schema, Violation};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The text of the cached schemas and their references. The oldest entry is evicted first.
 const CACHE_BYTES_MAX: usize = 16 << 20;
@@ -42,7 +43,7 @@ impl Cache {
 }
 
 pub(super) fn cached(definition: &Arc<Definition>) -> Option<Arc<Schema>> {
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner).schemas.get(&Arc::as_ptr(definition).addr()).cloned()
+    CACHE.lock().schemas.get(&Arc::as_ptr(definition).addr()).cloned()
 }
 
 /// Parses a definition of `registry`, unless it is cached.
@@ -54,7 +55,7 @@ pub(super) fn stored(registry: &Registry, definition: &Arc<Definition>) -> Resul
     let referenced_bytes: usize =
         resolve(registry, definition)?.schemas.iter().map(|referenced| referenced.text.len()).sum();
     let bytes = ENTRY_BYTES_MIN.max(definition.text.len() + referenced_bytes);
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner).insert(definition, schema.clone(), bytes);
+    CACHE.lock().insert(definition, schema.clone(), bytes);
     Ok(schema)
 }
 

@@ -8,11 +8,12 @@ use object_store::aws::AmazonS3;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
 use object_store::{Attribute, Attributes, ListResult, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+use parking_lot::Mutex;
 use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
 

@@ -26,11 +26,12 @@ use file::{Download, ObjectFile, Upload};
 use futures::future::try_join_all;
 use lock::Lock;
 use object_store::path::Path as Key;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The size at which a backup should begin a new segment, since each is in memory until it is complete.
 pub const BUFFERED_SEGMENT_BYTES: u64 = 16 << 20;
@@ -65,7 +66,7 @@ impl Names {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn unsupported<T>() -> BoxFuture<io::Result<T>> {

@@ -6,7 +6,6 @@
 
 pub mod arrival;
 pub mod coordinator;
-pub mod event_loops;
 pub mod hop;
 mod log_reader;
 pub mod once_a_minute;

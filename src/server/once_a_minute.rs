@@ -1,7 +1,7 @@
 //! Rate-limits log lines about clients, which tend to repeat a failing request.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -15,7 +15,7 @@ pub struct OnceAMinute(Mutex<BTreeMap<String, Instant>>);
 impl OnceAMinute {
     /// Whether a client may be named now. If so, it counts as named.
     pub fn is_due(&self, client: &str) -> bool {
-        let (mut named, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut named, now) = (self.0.lock(), Instant::now());
         named.retain(|_, at| now < *at + MINUTE);
         named.len() < NAMED_MAX && !named.contains_key(client) && named.insert(client.to_owned(), now).is_none()
     }
@@ -30,7 +30,7 @@ mod tests {
         let limit = OnceAMinute::default();
         let named = || (0..100).filter(|host| limit.is_due(&host.to_string())).count();
         assert_eq!([named(), named()], [64, 0]);
-        limit.0.lock().unwrap().values_mut().for_each(|at| *at -= MINUTE);
+        limit.0.lock().values_mut().for_each(|at| *at -= MINUTE);
         assert_eq!(named(), 64);
     }
 }

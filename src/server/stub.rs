@@ -16,9 +16,10 @@ use balsa_peers::{PeerEvent, PeerIdentity, Peers};
 use balsa_state::catalog::{Bootstrap, Catalog, CatalogCommand, NodeRegistration, TopicKind, TopicSettings};
 use balsa_state::Machine;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use slog::{o, Drain, Key, Logger, Never, OwnedKVList, Record, Serializer, KV};
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -75,7 +76,7 @@ impl StubNode {
     /// It leads a catalog that nothing was applied to.
     pub async fn unfounded() -> StubNode {
         let (driver, handle) = StubDriver::start();
-        driver.lock().unwrap().host(GroupId::CATALOG, ReplicaId::founding(ME), &Machine::initial_catalog());
+        driver.lock().host(GroupId::CATALOG, ReplicaId::founding(ME), &Machine::initial_catalog());
         let catalog_view = handle.view(GroupId::CATALOG).expect("it is hosted");
         let links = Peers::closed(PeerIdentity::founder(ME.0), mpsc::channel::<PeerEvent>(1).0).await;
         let router = Router::new(ME, handle, links, Tls::default(), catalog_view, Duration::ZERO);
@@ -91,7 +92,7 @@ impl StubNode {
     }
 
     pub fn driver(&self) -> MutexGuard<'_, StubDriver<Machine>> {
-        self.driver.lock().unwrap()
+        self.driver.lock()
     }
 
     /// A group agrees on a command, and this node has yet to hear of it.
@@ -178,7 +179,7 @@ impl StubNode {
 }
 
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<String>>>);
+struct Lines(Arc<std::sync::Mutex<Vec<String>>>);
 
 struct Line(String);
 

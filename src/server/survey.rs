@@ -12,8 +12,8 @@ use balsa_common::metrics::Failure;
 use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
 use balsa_monitoring::problem::{of_peer, Problem, Severity};
 use balsa_state::consumers::AT_LOG_START;
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::{Mutex, PoisonError};
 use tonic::Status;
 
 /// A status, with all that `balsa status` adds to it.
@@ -70,7 +70,7 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     };
     let StatusReport { status, mut problems } =
         service.monitoring().status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
-    let Reports { mut tls, work, keys, unreached } = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let Reports { mut tls, work, keys, unreached } = reports.into_inner();
     tls.sort_by_key(|report| report.node);
     problems.extend(tls::problems(&tls));
     // A peer collects notes along with the problems, so they are separated only in a merged status.
@@ -102,7 +102,7 @@ pub async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<
         })
         .await;
     let mut status = status.ok()?.ok()?.into_inner();
-    let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reports = reports.lock();
     reports.tls.append(&mut status.tls);
     reports.keys = reports.keys.or(status.keys);
     reports.work.append(&mut status.work);

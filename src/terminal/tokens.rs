@@ -5,8 +5,9 @@ use super::exit::Failure;
 use balsa_client::Tls;
 use balsa_common::clock::Moment;
 use balsa_oidc::{ClientCredentials, FetchError};
+use parking_lot::Mutex;
 use std::path::PathBuf;
-use std::sync::{mpsc, Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{mpsc, Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 const REREAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ pub(super) fn from_file(tls: Tls, file: PathBuf) -> Result<Tls, Failure> {
     let tls = tls.with_token(&first).map_err(|error| Failure::usage(error.to_string()))?;
     let last = Mutex::new((Arc::<str>::from(first), Instant::now()));
     Ok(tls.with_token_source(move |was_refused| {
-        let (token, read) = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);
+        let (token, read) = &mut *last.lock();
         if was_refused || read.elapsed() >= REREAD_INTERVAL {
             (*token, *read) = (read_token(&file).map_or_else(|_| token.clone(), Arc::from), Instant::now());
         }
@@ -95,7 +96,7 @@ pub(super) fn from_provider(tls: Tls, credentials: ClientCredentials, timeout: D
             _ => Failure::usage(message),
         }
     })?;
-    Ok(tls.with_token_source(|was_refused| grant.lock().unwrap_or_else(PoisonError::into_inner).token(was_refused)))
+    Ok(tls.with_token_source(|was_refused| grant.lock().token(was_refused)))
 }
 
 /// Returns with the first token. The thread is its own, because a command may block on its input or output.
@@ -115,7 +116,7 @@ fn start_renewing(credentials: ClientCredentials, timeout: Duration) -> Result<A
 }
 
 async fn keep_renewing(credentials: &ClientCredentials, grant: &Mutex<Grant>) {
-    let (grant, mut pause) = (|| grant.lock().unwrap_or_else(PoisonError::into_inner), RETRY_INTERVAL);
+    let (grant, mut pause) = (|| grant.lock(), RETRY_INTERVAL);
     loop {
         tokio::time::sleep(pause).await;
         if Moment::now().up < grant().renews {

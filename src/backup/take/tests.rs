@@ -12,7 +12,7 @@ use balsa_state::consumers::CoordinatorCommand;
 use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand};
 use balsa_storage::disk::sim::SimDisk;
 use balsa_storage::disk::Disk;
-use std::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 
 /// `orders/0`.
 const ORDERS: GroupId = GroupId(1);
@@ -85,7 +85,7 @@ impl Story {
         let scripted = offered.clone();
         cluster.node.driver().script = Some(Box::new(move |request| {
             match request {
-                DriverRequest::Copy { group, wanted } => scripted.lock().unwrap().answer(group, wanted),
+                DriverRequest::Copy { group, wanted } => scripted.lock().answer(group, wanted),
                 DriverRequest::Figures { reply } => drop(reply.send(Vec::new())),
                 other => return Some(other),
             }
@@ -98,7 +98,7 @@ impl Story {
     }
 
     fn offered(&self) -> MutexGuard<'_, Offered> {
-        self.offered.lock().unwrap()
+        self.offered.lock()
     }
 
     /// A backup that was taken passes a check. One that fails leaves no list.

@@ -10,9 +10,10 @@ use balsa_client::{AppendConditions, Client, ClientOptions, NewTopic};
 use balsa_common::clock::Clock;
 use balsa_terminal::values;
 use clap::Args;
+use parking_lot::Mutex;
 use serde_json::{json, Value};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -117,7 +118,7 @@ async fn strike(nodes: &mut Nodes<'_>, args: &FailoverArgs) -> Result<Vec<Durati
 /// Waits for the acknowledgement of an append that was sent after `moment`. Returns when it came.
 async fn after(newest: &Newest, moment: Instant) -> Result<Instant, Failure> {
     loop {
-        let seen = *newest.lock().expect("nobody panics while holding it");
+        let seen = *newest.lock();
         if let Some((_, acknowledged)) = seen.filter(|(sent, _)| *sent > moment) {
             return Ok(acknowledged);
         }
@@ -138,7 +139,7 @@ async fn lane(client: Client, newest: Newest) {
         let sent = Instant::now();
         let Ok(batch) = append::batch(1, b"under a light load", &clock) else { return };
         if client.append(TOPIC, 0, batch, &AppendConditions::default()).await.is_ok() {
-            let mut newest = newest.lock().expect("nobody panics while holding it");
+            let mut newest = newest.lock();
             if newest.is_none_or(|(before, _)| before < sent) {
                 *newest = Some((sent, Instant::now()));
             }
@@ -185,7 +186,7 @@ mod tests {
         let (sent, ms) = (Instant::now(), Duration::from_millis(1));
         let newest = Arc::new(Mutex::new(Some((sent, sent + 5 * ms))));
         assert!(futures::poll!(std::pin::pin!(after(&newest, sent + ms))).is_pending());
-        *newest.lock().unwrap() = Some((sent + 2 * ms, sent + 9 * ms));
+        *newest.lock() = Some((sent + 2 * ms, sent + 9 * ms));
         assert_eq!(after(&newest, sent + ms).await.unwrap(), sent + 9 * ms);
     }
 }

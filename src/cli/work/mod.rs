@@ -14,11 +14,12 @@ use balsa_terminal::exit::Failure;
 use balsa_terminal::output::counted;
 use balsa_terminal::{signals, values, Common};
 use clap::Args;
+use parking_lot::Mutex;
 use std::ffi::OsString;
 use std::future::Future;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -118,7 +119,7 @@ struct Control {
 
 impl Control {
     fn fail(&self, failure: Failure) {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(failure);
+        self.failure.lock().get_or_insert(failure);
         self.draining.cancel();
     }
 
@@ -167,7 +168,7 @@ pub(super) async fn run(common: &Common, args: WorkArgs) -> Result<(), Failure> 
         () = work(&client, &worker, &args, &control) => {}
     }
     worker.close().await;
-    let failure = control.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let failure = control.failure.lock().take();
     failure.map_or(Ok(()), Err)
 }
 

@@ -11,10 +11,10 @@ use super::StateMachine;
 use crate::Outcome;
 use balsa_common::backoff::Backoff;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::Mutex;
 use tokio::sync::oneshot;
 
 /// A caller who numbers its own calls may ask again for so many of the last ones.

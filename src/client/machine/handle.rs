@@ -11,10 +11,11 @@ use super::StateMachine;
 use balsa_common::ids::Offset;
 use balsa_common::watch;
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, Notify};
 
@@ -141,7 +142,7 @@ pub(super) struct Progress {
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Tells those who wait that the copy's life has ended, however it does.

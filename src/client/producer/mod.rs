@@ -20,9 +20,10 @@ use crate::Partitioner;
 use balsa_batch::{BatchBuilder, RecordRef};
 use balsa_common::limits::BATCH_RECORDS_MAX;
 use driver::{Driver, ProducerRequest};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, Semaphore};
 use tokio::time::Instant;
@@ -330,7 +331,7 @@ impl Producer {
 
 impl Shared {
     fn filling(&self, partition: u32) -> MutexGuard<'_, Filling> {
-        self.lanes[partition as usize].lock().unwrap_or_else(PoisonError::into_inner)
+        self.lanes[partition as usize].lock()
     }
 
     fn partition_for(&self, key: Option<&[u8]>) -> u32 {

@@ -3,7 +3,7 @@
 use super::{transactions, LogTransaction};
 use crate::{Client, ClientError, Reason, Repeat};
 use balsa_common::wire::{self, TransactionHandle};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -17,7 +17,7 @@ pub(crate) struct IdleIds(Mutex<Vec<TransactionHandle>>);
 
 impl IdleIds {
     fn lock(&self) -> MutexGuard<'_, Vec<TransactionHandle>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -8,11 +8,12 @@ use balsa_common::ids::{Digest, LogIndex, NodeId, Offset};
 use balsa_common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
 use comparison::{Answer, ChainPoint, Comparison, Stretch, Sum};
+use parking_lot::Mutex;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
 use std::ops::Range;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -262,13 +263,13 @@ impl Verification {
         self.bytes += comparison.bytes();
         let Waiting { topic, partition, .. } = self.waiting.pop_front()?;
         let (offset, mut replicas) = (comparison.offset(), comparison.into_replicas());
-        let differing = std::mem::take(self.differing.get_mut().unwrap_or_else(PoisonError::into_inner));
+        let differing = std::mem::take(self.differing.get_mut());
         for replica in &mut replicas {
             let found = differing.get(&replica.node);
             replica.findings.extend(found.map(|&index| VerifyFinding { offset, index, what: Finding::StateDiffers }));
         }
         self.snapshots.take().unwrap_or_default().report(&mut replicas);
-        for (topic, nodes) in std::mem::take(self.large.get_mut().unwrap_or_else(PoisonError::into_inner)) {
+        for (topic, nodes) in std::mem::take(self.large.get_mut()) {
             self.waiting.push_back(Waiting { topic, partition: 0, nodes: nodes.into_iter().collect() });
             self.partitions += 1;
         }
@@ -308,7 +309,7 @@ impl Verification {
     }
 
     async fn send(&self, node: NodeId, request: wire::VerifyRequest) -> Result<wire::VerifyResponse, String> {
-        let lost = || self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let lost = || self.lost.lock();
         if let Some((_, reason)) = lost().get(&node).filter(|(at, _)| at.elapsed() < LOST_FOR) {
             return Err(reason.clone());
         }
@@ -320,11 +321,11 @@ impl Verification {
         match self.client.attempt(address, timeout, call, pending()).await {
             Ok(answer) => {
                 if answer.state_differs_at > 0 {
-                    let mut differing = self.differing.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut differing = self.differing.lock();
                     differing.insert(node, LogIndex(answer.state_differs_at));
                 }
                 for topic in &answer.large_states {
-                    let mut large = self.large.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut large = self.large.lock();
                     large.entry(topic.clone()).or_default().insert(node);
                 }
                 Ok(answer)

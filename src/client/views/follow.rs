@@ -9,10 +9,11 @@ use crate::{Bookmark, Client, ClientError, Reason, Subscription, SubscriptionOpt
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::Offset;
 use balsa_common::watch;
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -58,7 +59,7 @@ pub(super) struct Follower {
 impl Follower {
     /// Reads partitions from where the view stands. One that was added to the topic has no span before its first record.
     fn start(&self, state: &State) {
-        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readers = self.readers.lock();
         for partition in 0..state.partitions.keys().last().map_or(0, |last| last + 1) {
             readers.spawn(self.read(partition, state.bookmark(partition)));
         }
@@ -66,7 +67,7 @@ impl Follower {
 
     /// Reads all of `count` partitions; those that are new from their beginning.
     pub fn follow(&self, count: u32) {
-        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readers = self.readers.lock();
         for partition in readers.len() as u32..count {
             readers.spawn(self.read(partition, Bookmark::default()));
         }
@@ -255,7 +256,7 @@ impl<F: Fold> Writer<F> {
             }
             next = if self.table.is_full(self.changes.receiver_count() > 0) { None } else { chunks.try_recv().ok() };
         }
-        let _moment = self.moment.write().unwrap_or_else(PoisonError::into_inner);
+        let _moment = self.moment.write();
         let (state, changes) = self.table.write(self.changes.receiver_count() > 0)?;
         if !changes.is_empty() {
             let _ = self.changes.send(Arc::new(changes)); // a reader that just went is fine

@@ -36,9 +36,10 @@ use balsa_common::watch;
 use bytes::Bytes;
 use folders::Folders;
 use follow::Progress;
+use parking_lot::RwLock;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use store::{Reader, State};
 use tokio::sync::broadcast;
 
@@ -236,7 +237,7 @@ impl View {
     /// # Errors
     /// If the database fails, or an entry is damaged.
     pub fn list(&self, prefix: &[u8], mut each: impl FnMut(Bytes, Entry) -> bool) -> Result<Changes, ViewError> {
-        let _moment = self.moment.read().unwrap_or_else(PoisonError::into_inner);
+        let _moment = self.moment.read();
         // The sender goes with the thread that writes: then there are no changes any more.
         let batches = self.changes.upgrade().map_or_else(|| broadcast::channel(1).1, |changes| changes.subscribe());
         let changes = Changes { batches, prefix: prefix.to_vec() };

@@ -17,6 +17,7 @@ const CATALOG: &str = "(catalog)";
 type Lookup = Arc<dyn Fn(GroupId) -> Option<(Arc<str>, u32)> + Send + Sync>;
 
 /// Cheap to clone.
+/// Its lock is not that of `parking_lot`, because a logger must be unwind-safe.
 #[derive(Clone, Default)]
 pub struct GroupNames(Arc<Mutex<Option<Lookup>>>);
 

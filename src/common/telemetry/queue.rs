@@ -45,8 +45,9 @@ impl Drop for FlushOnDrop {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use parking_lot::Mutex;
     use slog::{info, o, Logger};
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     struct Slow(Arc<Mutex<usize>>);
 
@@ -56,7 +57,7 @@ mod tests {
 
         fn log(&self, _: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
             std::thread::sleep(Duration::from_millis(5));
-            *self.0.lock().unwrap() += 1;
+            *self.0.lock() += 1;
             Ok(())
         }
     }
@@ -69,6 +70,6 @@ mod tests {
         (0..10).for_each(|_| info!(log, "line"));
         drop(flush);
         info!(log, "too late");
-        assert_eq!(*written.lock().unwrap(), 10);
+        assert_eq!(*written.lock(), 10);
     }
 }

@@ -115,7 +115,7 @@ async fn a_watch_holds_memory_until_it_ends_and_is_refused_without_any() {
 
 /// A stream with one watch, which rests.
 async fn resting(
-    present: &std::sync::Mutex<std::sync::Weak<Feed>>,
+    present: &parking_lot::Mutex<std::sync::Weak<Feed>>,
     keys: &LocalKeys,
     watch: WatchCreateRequest,
 ) -> (Watching, Heard) {

@@ -17,9 +17,10 @@ use balsa_storage::disk::sim::SimDisk;
 use balsa_storage::journal::base::Base;
 use balsa_storage::segments::{Segments, SegmentsOptions};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 pub use super::copies::CopyRequest;
 
@@ -68,8 +69,8 @@ impl<S: StateMachine> StubDriver<S> {
             loop {
                 tokio::select! {
                     biased;
-                    Some(append) = appends.recv() => shared.lock().unwrap().append(append),
-                    Some(request) = commands.recv() => shared.lock().unwrap().answer(request),
+                    Some(append) = appends.recv() => shared.lock().append(append),
+                    Some(request) = commands.recv() => shared.lock().answer(request),
                     else => return,
                 }
             }

@@ -13,8 +13,9 @@ use balsa_storage::journal::base::Base;
 use balsa_storage::segments::{EntryKind, Frame, Item, Segments, SegmentsError, SegmentsOptions};
 use bytes::Bytes;
 use futures::poll;
+use parking_lot::Mutex;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use wire::cluster_server::Cluster;
@@ -39,19 +40,19 @@ impl Replica {
         let segments = Arc::new(Mutex::new(segments));
         let mut replica = Replica { node, group, disk, segments: segments.clone(), chains: vec![base.chain] };
         (2..=last).for_each(|_| replica.append(bytes));
-        let flush = segments.lock().unwrap().begin_flush(true).unwrap();
+        let flush = segments.lock().begin_flush(true).unwrap();
         let flushed = flush.run().await;
-        segments.lock().unwrap().finish_flush(flushed).unwrap();
+        segments.lock().finish_flush(flushed).unwrap();
         replica.node.driver().script = Some(Box::new(move |request| {
             let DriverRequest::Segments { look, .. } = request else { return Some(request) };
-            look(Some(&segments.lock().unwrap()));
+            look(Some(&segments.lock()));
             None
         }));
         replica
     }
 
     fn append(&mut self, bytes: usize) {
-        let (data, mut segments) = (large(1, bytes), self.segments.lock().unwrap());
+        let (data, mut segments) = (large(1, bytes), self.segments.lock());
         let (index, term, timestamp, offset) = (segments.last_index().next(), Term(1), TimestampMs(1), segments.tail());
         let chain = batch::chain_next(*self.chains.last().unwrap(), index, term, offset, batch::digest(&data));
         let items = vec![Item { result: CommandResult::Appended { offset, count: 1 }, batch_at: Some(0) }];
@@ -143,7 +144,7 @@ async fn a_file_is_missing_only_once_it_was_not_found_three_times_in_a_row() {
         let mut looks = std::iter::repeat_n(replica.segments.clone(), looks);
         replica.node.driver().script = Some(Box::new(move |request| {
             let DriverRequest::Segments { look, .. } = request else { return Some(request) };
-            look(Some(&looks.next().unwrap_or(moved.segments.clone()).lock().unwrap()));
+            look(Some(&looks.next().unwrap_or(moved.segments.clone()).lock()));
             None
         }));
         let it = replica.verify(stretch(after, 9)).await;

@@ -16,10 +16,11 @@ use balsa_common::injected;
 use balsa_server::service::CatalogRead;
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// So much of the name that a client gives itself goes into the log.
@@ -125,7 +126,7 @@ impl Header {
     }
 
     pub(crate) fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
-        self.caller.leader_terms.lock().unwrap_or_else(PoisonError::into_inner)
+        self.caller.leader_terms.lock()
     }
 
     pub(crate) fn answer(&self, message: &impl Field, rooms: Vec<Reservation>) -> Answer {
@@ -142,7 +143,7 @@ impl Header {
 
     /// The answer to a request to produce, if one is wanted.
     pub(crate) fn produced(&self, mut response: ProduceResponse, wants_answer: bool) -> Answer {
-        self.caller.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
+        self.caller.retries.lock().correct(&mut response);
         response.throttle_time_ms = self.produce_throttle_ms();
         let is_committed = || !self.caller.others.is_forwarded() && produce::refusal(&response).is_none();
         if injected::is_losing_responses() && wants_answer && is_committed() && injected::takes_response() {

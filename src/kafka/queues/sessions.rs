@@ -13,9 +13,10 @@ use balsa_server::service::queues::{AcquireRequest, Acquired};
 use balsa_server::service::{Service, ServiceError, Target};
 use balsa_state::partition::Holder;
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// Per node.
 const SESSIONS_MAX: usize = 10_000;
@@ -90,7 +91,7 @@ pub(crate) struct ConnectionSessions {
 
 impl ShareSessions {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

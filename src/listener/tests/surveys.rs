@@ -15,7 +15,7 @@ use balsa_server::stub::StubNode;
 use balsa_server::survey::{consumer_group, status_there, survey, Survey};
 use balsa_server::tls::{self, stub::CertificateFile};
 use balsa_state::consumers::{ConsumersCommand, Generation, Member};
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::time::Duration;
 
 fn asked(local_only: bool, nodes_only: bool, with_work: bool) -> wire::StatusRequest {

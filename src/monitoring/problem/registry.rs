@@ -2,8 +2,8 @@
 
 use super::{Problem, ProblemKind};
 use balsa_common::ids::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The most partitions that a status lists for one kind of problem on one node.
 pub const PARTITIONS_LISTED_MAX: usize = 3;
@@ -32,7 +32,7 @@ impl Registry {
     }
 
     fn raised(&self) -> MutexGuard<'_, Raised> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,13 +3,14 @@
 use super::messages::{of_stream, speaks_none, NO_NODE};
 use super::{provider, Identity, Subject, Unfit};
 use balsa_common::watch;
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_name, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::TlsConnector;
@@ -88,7 +89,7 @@ impl Connector {
     /// Connects like another one from now on.
     pub fn become_like(&self, other: &Connector) {
         let new = other.current();
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = new;
+        *self.current.write() = new;
     }
 
     /// For an HTTP client.
@@ -98,7 +99,7 @@ impl Connector {
     }
 
     fn current(&self) -> Current {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// Speaks TLS on a connection to `host`, a name or a number. `protocol` is told to the server, if there is one.

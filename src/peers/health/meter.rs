@@ -1,9 +1,9 @@
 //! The measurements of one link, which its two tasks record and the monitor reads.
 
 use super::{lock, HealthReport};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 

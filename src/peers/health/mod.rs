@@ -24,9 +24,10 @@ pub use table::{HealthTable, LinkFault, Rank};
 use crate::Peers;
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::limits::NODES_MAX;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use unacknowledged::UnacknowledgedAppends;
@@ -73,7 +74,7 @@ pub(crate) struct Exchange {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Exchange {

@@ -8,7 +8,8 @@ use crate::input::Block;
 use balsa_terminal::bar::Bar;
 use balsa_terminal::output::{stderr_is_terminal, stdout_is_terminal, Format};
 use balsa_terminal::Common;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// Shared by the task that reads and the task that receives acknowledgements. The default shows nothing.
 #[derive(Clone, Default)]
@@ -59,6 +60,6 @@ impl FileProgress {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

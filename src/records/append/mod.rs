@@ -36,10 +36,11 @@ use encoding_rs::Encoding;
 use expecting::append_expecting;
 use feed::Feed;
 use file_progress::FileProgress;
+use parking_lot::Mutex;
 use report::{conclude, report, End, Printer, Tally};
 use resume::Resume;
 use routing::Routing;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tombstones::TombstoneCheck;
@@ -239,7 +240,7 @@ async fn append_input(common: &Common, args: &AppendOptions, client: &Client) ->
     } else {
         reporter.abort();
     }
-    let mut tally = std::mem::take(&mut *tally.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut tally = std::mem::take(&mut *tally.lock());
     tally.unknown += feed.sent.saturating_sub(tally.acknowledged + tally.refused + tally.unknown);
     // What failed first says why; the records behind it only say that they are behind it.
     if let (Some(ClientError::AfterFailure { .. }), Some(first)) = (&tally.failure, first_failure) {

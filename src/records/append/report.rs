@@ -8,9 +8,10 @@ use balsa_common::ids::Offset;
 use balsa_terminal::exit::Failure;
 use balsa_terminal::output::{bytes_text, counted, grouped, stderr_is_terminal, Out};
 use balsa_terminal::Common;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::io::IsTerminal;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -125,7 +126,7 @@ pub(super) async fn report(
         if delivery.result.is_ok() {
             file_progress.count_done(delivery.count.into());
         }
-        let mut tally = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tally = shared.lock();
         tally.note(&mut printer, delivery.count, delivery.result);
         if tally.failure.is_some() {
             failed.notify_one();

@@ -6,10 +6,11 @@
 use super::graph::Budget;
 use super::text::shorten;
 use super::{check_limit, Violation};
+use parking_lot::Mutex;
 use regex_syntax::hir::{Class, ClassUnicodeRange, Hir, HirKind, Look, Repetition};
 use regex_syntax::ParserBuilder;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Enough for `.{0,65535}`.
 const INSTRUCTIONS_MAX: usize = 1 << 18;
@@ -55,7 +56,7 @@ impl Patterns {
     }
 
     fn get(&self, source: &str, budget: &mut Budget) -> Result<Arc<Pattern>, Violation> {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if let Some(pattern) = cache.patterns.get(source) {
             return Ok(pattern.clone());
         }

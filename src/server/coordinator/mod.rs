@@ -17,8 +17,9 @@ use balsa_group::driver::{CommandError, Leadership};
 use balsa_state::catalog::TopicKind;
 use balsa_state::MachineView;
 use leader_task::{LeaderTask, Next, Tick};
+use parking_lot::{Mutex, MutexGuard};
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The tick interval. A stalled node gets no ticks.
@@ -137,6 +138,6 @@ impl<S: Shard> Coordinator<S> {
     }
 
     fn shard(&self) -> MutexGuard<'_, Option<(Leadership, S)>> {
-        self.shard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shard.lock()
     }
 }

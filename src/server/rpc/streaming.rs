@@ -64,8 +64,8 @@ mod encoded {
     use futures::{stream, FutureExt};
     use http_body::Frame;
     use http_body_util::StreamBody;
+    use parking_lot::Mutex;
     use prost::Message;
-    use std::sync::Mutex;
     use tonic::body::Body;
 
     /// Messages that are ready share a frame up to this size.
@@ -81,7 +81,7 @@ mod encoded {
         memory: Option<(Budget, Account)>,
     ) -> Response<Messages<M>> {
         let shared = Arc::new(Mutex::new(Some(messages)));
-        let take = move || shared.lock().ok().and_then(|mut it| it.take()).unwrap_or_else(|| stream::empty().boxed());
+        let take = move || shared.lock().take().unwrap_or_else(|| stream::empty().boxed());
         let plain = stream::iter(std::iter::once_with(take.clone())).flatten();
         let mut response = Response::new(unencoded(plain.boxed()));
         response.extensions_mut().insert(Diverted(Arc::new(move || {

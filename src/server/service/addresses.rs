@@ -4,8 +4,9 @@ use super::Service;
 use crate::router::catalog_of;
 use balsa_common::ids::NodeId;
 use balsa_state::catalog::{Catalog, Node};
+use parking_lot::MutexGuard;
 use std::collections::BTreeSet;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 impl Service {
     /// The named listener that the caller connected to; `None` for the default listener.
@@ -16,7 +17,7 @@ impl Service {
 
     /// The advertised addresses at which another cluster answers.
     pub fn taken_addresses(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
-        self.shared.taken_addresses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.taken_addresses.lock()
     }
 
     /// Where the caller reaches a node. Empty if the node is unknown or lacks the caller's listener, or if its address

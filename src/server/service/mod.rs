@@ -83,10 +83,11 @@ use agreement::Agreed;
 use balsa_common::clock::Clock;
 use balsa_common::metrics::Metrics;
 use balsa_common::watch as value;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use slog::Logger;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The capabilities, as one caller may use them. Cheap to clone.
@@ -120,7 +121,7 @@ struct Shared {
     keys: keys::KeyStoreState,
     mirrors: mirrors::MirrorsState,
     monitoring: monitoring::MonitoringState,
-    taken_addresses: std::sync::Mutex<std::collections::BTreeSet<Arc<str>>>,
+    taken_addresses: parking_lot::Mutex<std::collections::BTreeSet<Arc<str>>>,
     queues: queues::WorkQueuesState,
     quotas: quotas::QuotasState,
     topics: topics::TopicsState,
@@ -205,12 +206,12 @@ impl Service {
     /// Bytes that nobody can guess.
     fn new_secret<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
-        self.shared.random.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).fill_bytes(&mut bytes);
+        self.shared.random.lock().fill_bytes(&mut bytes);
         bytes
     }
 
     fn any_below(&self, count: u32) -> u32 {
-        self.shared.random.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).next_u32() % count.max(1)
+        self.shared.random.lock().next_u32() % count.max(1)
     }
 
     /// What this node counts of its work.

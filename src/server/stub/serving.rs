@@ -146,7 +146,7 @@ impl ServingNode {
         tokio::spawn(async move {
             while view.changed().await.is_ok() {
                 let catalog = catalog_of(&view.borrow());
-                let mut driver = driver.lock().unwrap();
+                let mut driver = driver.lock();
                 for new in catalog.partitions().filter(|partition| partition.leader.is_none()) {
                     if !driver.groups.contains_key(&new.group) {
                         let state = Machine::initial_partition(new.group, new.kind(), 0);

@@ -7,8 +7,9 @@ use balsa_common::ids::TimestampMs;
 use balsa_common::metrics::Metrics;
 use balsa_common::{watch, wire};
 use balsa_net::tls::Connector;
+use parking_lot::Mutex;
 use slog::{info, warn, Logger};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -65,7 +66,7 @@ impl Renewal {
     }
 
     pub fn current(&self) -> Arc<Certificates> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+        self.current.lock().1.clone()
     }
 
     pub fn authorities(&self) -> wire::Authorities {
@@ -75,7 +76,7 @@ impl Renewal {
     /// What would keep the node out after a restart.
     pub fn fault(&self) -> Option<String> {
         let has_ended = self.current().end <= Clock::default().now();
-        let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let refusal = self.refusal.lock().clone();
         refusal.or_else(|| has_ended.then(|| "its certificate has expired".to_owned()))
     }
 
@@ -110,7 +111,7 @@ impl Renewal {
             }
         }
         let lasting = refused.as_ref().filter(|(_, looks)| *looks > 1).map(|(error, _)| error.to_string());
-        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = lasting;
+        *self.refusal.lock() = lasting;
         let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
         if days_left < WARN_DAYS && std::mem::replace(warned_on, today) != today {
             warn!(log, "this node's certificate expires soon"; "days_left" => days_left, "subject" => %self.current().expires_first,
@@ -139,7 +140,7 @@ impl Renewal {
     /// Puts what is new in the place of the old. Tells when it ends.
     fn look(&self) -> Result<Option<TimestampMs>, TlsError> {
         let files = Files::read(&self.options)?;
-        if self.current.lock().unwrap_or_else(PoisonError::into_inner).0 == files {
+        if self.current.lock().0 == files {
             return Ok(None);
         }
         let new = Certificates::new(&self.options, &files, &self.at)?;
@@ -149,7 +150,7 @@ impl Renewal {
         self.connector.become_like(&new.connector);
         let end = new.end;
         self.metrics.certificate_end_ms.set(end.0);
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = (files, Arc::new(new));
+        *self.current.lock() = (files, Arc::new(new));
         Ok(Some(end))
     }
 }

@@ -5,8 +5,9 @@ use balsa_common::ids::NodeId;
 use balsa_common::telemetry::listed;
 use balsa_common::wire;
 use balsa_monitoring::problem::{Problem, ProblemKind};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -29,7 +30,7 @@ pub struct PlainClient {
 
 impl PlainClients {
     fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, (usize, Instant)>> {
-        let (mut hosts, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut hosts, now) = (self.0.lock(), Instant::now());
         hosts.retain(|_, (open, ended)| *open > 0 || now < *ended + NAMED_FOR);
         hosts
     }

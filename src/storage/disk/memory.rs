@@ -5,9 +5,9 @@
 
 use super::threads::PIECE_BYTES_MAX;
 use memmap2::MmapMut;
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::RefCell;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A huge page where pages have 4 KiB. Elsewhere the parts are aligned as well.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
@@ -27,7 +27,7 @@ impl Drop for Part {
 }
 
 fn free() -> MutexGuard<'static, Vec<&'static mut [u8]>> {
-    FREE.lock().unwrap_or_else(PoisonError::into_inner)
+    FREE.lock()
 }
 
 /// Makes sure of memory for as many threads. To be called before the process refuses huge pages.

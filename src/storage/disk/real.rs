@@ -21,13 +21,14 @@ use balsa_common::directories;
 use balsa_common::file_lock::FileLock;
 use balsa_common::limits::IN_PLACE_WRITES_MAX;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -565,6 +566,6 @@ impl DirSyncs {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Vec<oneshot::Sender<io::Result<()>>>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }

@@ -18,6 +18,7 @@ mod state;
 
 use super::{is_no_room, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use state::{not_found, Change, Node, State};
@@ -25,7 +26,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What a disk writes whole or not at all.
@@ -119,7 +120,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Another disk that holds just what this one does, unsynced changes included. Files open here stay of this one.

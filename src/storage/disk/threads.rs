@@ -4,9 +4,10 @@
 //! limit their own number. The threads exit when the last handle to the disk or to one of its files is dropped.
 
 use super::BoxFuture;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -88,7 +89,7 @@ impl Drop for Threads {
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn push(&self, job: Job) {
@@ -110,7 +111,7 @@ impl Queue {
                 return true;
             };
             state.pausing += 1;
-            state = self.pushed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.pushed.wait_for(&mut state, left);
             state.pausing -= 1;
         }
         false
@@ -127,7 +128,7 @@ impl Queue {
                 if state.closed {
                     return;
                 }
-                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.changed.wait(&mut state);
             };
             let began = Instant::now();
             state.running.push(began);
@@ -156,7 +157,7 @@ impl LastWrite {
 
     /// For a write that begins now: over half of the time since the last one, in which its bytes have gathered.
     pub(super) fn pace_of_next<'a>(&self, queue: &'a Queue) -> Pace<'a> {
-        let last = std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let last = std::mem::replace(&mut *self.0.lock(), Instant::now());
         Pace::over(queue, last.elapsed() / 2)
     }
 }

@@ -14,11 +14,12 @@ use crate::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::journal::base::Base;
 use balsa_common::ids::{LogIndex, Offset, TimestampMs};
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 pub enum Located {
     /// In memory, at least one.
@@ -84,7 +85,7 @@ const SHELF_INDEXES_MAX: usize = 8;
 
 impl IndexShelf {
     pub fn get(&self, first_index: LogIndex) -> Option<Arc<SparseIndex>> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         let at = loaded.iter().position(|(first, _)| *first == first_index)?;
         let found = loaded.remove(at)?;
         let index = found.1.clone();
@@ -93,14 +94,14 @@ impl IndexShelf {
     }
 
     pub fn put(&self, first_index: LogIndex, index: Arc<SparseIndex>) {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         loaded.retain(|(first, _)| *first != first_index);
         loaded.push_front((first_index, index));
         loaded.truncate(SHELF_INDEXES_MAX);
     }
 
     pub fn clear(&self) {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.loaded.lock().clear();
     }
 }
 

@@ -10,9 +10,10 @@ use super::exchange::DAMAGED;
 use super::{Needed, Segment, Segments, SegmentsError};
 use crate::disk::Disk;
 use balsa_common::ids::{LogIndex, Offset};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The segments whose files are to go, oldest first. Locked for a look only, never across a wait.
 #[derive(Default)]
@@ -38,7 +39,7 @@ impl DropQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Path>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 

@@ -16,7 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["grpc", "etcd", "kafka", "http"],
     &["registry"],
     &["server"],
-    &["archive", "budget", "monitoring"],
+    &["archive", "budget", "loops", "monitoring"],
     &["state"],
     &["group", "s3"],
     &["storage", "client", "peers"],
@@ -58,21 +58,13 @@ fn crates_depend_only_on_lower_layers() {
     }
 }
 
+/// They inherit the exceptions of `dev`.
 #[test]
 fn packages_are_optimised_throughout() {
     let profiles = &manifest("")["profile"];
-    for name in profiles["release"]["package"].as_table().expect("exceptions").keys() {
-        let level = profiles["dist"]["package"].get(name).map(|package| &package["opt-level"]);
-        assert_eq!(level, Some(&profiles["dist"]["opt-level"]), "dist inherits the release level of {name}");
-    }
-}
-
-#[test]
-fn development_builds_do_not_optimise_balsa() {
-    let packages = &manifest("")["profile"]["dev"]["package"];
-    for name in crates().iter().map(|name| format!("balsa-{name}")) {
-        let level = packages.get(&name).and_then(|package| package["opt-level"].as_integer());
-        assert_eq!(level, Some(0), "{name} in [profile.dev.package]");
+    let inherited = &profiles[profiles["dist"]["inherits"].as_str().expect("a profile")];
+    for (name, package) in inherited["package"].as_table().expect("exceptions") {
+        assert_eq!(package["opt-level"], profiles["dist"]["opt-level"], "the level of {name}");
     }
 }
 
@@ -83,7 +75,7 @@ fn the_tests_of_all_crates_share_one_build_of_the_dependencies() {
     let missing =
         Vec::from_iter(declared.difference(&shared).filter(|name| !name.starts_with("balsa-") && *name != "madsim"));
     assert!(missing.is_empty(), "tests/dependencies lacks {missing:?}");
-    for name in crates().iter().filter(|name| *name != "wire") {
+    for name in crates().iter().filter(|name| !["loops", "wire"].contains(&name.as_str())) {
         let dependencies = dependencies(&manifest(&format!("src/{name}")), "dev-dependencies");
         assert!(dependencies.contains("balsa-test-dependencies"), "the tests of {name} must depend on it");
     }

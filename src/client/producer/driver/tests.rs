@@ -7,8 +7,9 @@ use crate::{ClientOptions, ProducerOptions};
 use balsa_batch::RecordRef;
 use balsa_common::ids::NodeId;
 use balsa_common::wire::append_stream_response::Outcome as Answer;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 use tokio::sync::Semaphore;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -19,11 +19,12 @@ use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::{self, Journal, JournalIdentity, JournalOptions, Recovered};
 use balsa_storage::segments::{Located, Segments, SegmentsOptions};
+use parking_lot::Mutex;
 use raft::eraftpb::ConfState;
 use slog::Logger;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -153,7 +154,7 @@ impl Node {
         let seen = opened.clone();
         let observer = move |group, what: Observed<'_>| {
             if let Observed::Opened { created, damaged, .. } = what {
-                seen.lock().unwrap().push((group, created, damaged));
+                seen.lock().push((group, created, damaged));
             }
         };
         let (clock, (tell_led, led)) = (Clock::default(), mpsc::unbounded_channel());

@@ -15,7 +15,7 @@ async fn stopped() -> (SimDisk, Vec<PathBuf>) {
     loops.host(1, EVEN, founding_base(&[node.id]));
     loops.run(node.fill(40)).await;
     loops.move_base(&node).await;
-    assert_eq!(*node.opened.lock().unwrap(), [(GROUP, true, false), (EVEN, true, false)]);
+    assert_eq!(*node.opened.lock(), [(GROUP, true, false), (EVEN, true, false)]);
     (node.disk.restart(), node.files(".seg"))
 }
 
@@ -52,7 +52,7 @@ async fn a_start_tells_what_it_did_to_segments_and_warns_of_damage_alone() {
     let node = Node::start(1, disk, ON_DISK).await.unwrap();
     let [warning] = &node.lines.with("segments opened")[..] else { panic!("it is told once") };
     assert!(warning.starts_with("WARN") && warning.contains("to be fetched from other nodes"), "{warning}");
-    assert_eq!(*node.opened.lock().unwrap(), [(EVEN, false, false), (GROUP, false, true)]);
+    assert_eq!(*node.opened.lock(), [(EVEN, false, false), (GROUP, false, true)]);
 }
 
 #[tokio::test]

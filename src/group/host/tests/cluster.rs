@@ -195,7 +195,7 @@ impl Cluster {
     fn deliver(&mut self, from: u32) -> bool {
         let wanted = &mut self[from].wanted;
         let (messages, digests) = (std::mem::take(&mut wanted.messages), std::mem::take(&mut wanted.digests));
-        let asked = std::mem::take(&mut *wanted.asked.lock().unwrap());
+        let asked = std::mem::take(&mut *wanted.asked.lock());
         let any = !messages.is_empty() || !digests.is_empty() || !asked.is_empty();
         for (group, message) in messages {
             self.sent.push(message.clone());

@@ -18,12 +18,13 @@ use balsa_storage::disk::Disk;
 use balsa_storage::journal::{GroupWrite, Journal, JournalIdentity, JournalOptions, Recovered};
 use balsa_storage::segments::SegmentsOptions;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 pub const GROUP: GroupId = GroupId(7);
@@ -120,7 +121,7 @@ impl Shell for Wanted {
         let asked = self.asked.clone();
         Arc::new(move |node, group, piece| {
             let (question, answer) = question(group, piece);
-            asked.lock().unwrap().push((node, question));
+            asked.lock().push((node, question));
             Box::pin(answer.map(Result::ok))
         })
     }

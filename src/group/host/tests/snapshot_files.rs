@@ -119,14 +119,14 @@ fn an_interrupted_transfer_resumes_and_the_sender_keeps_the_file_meanwhile() {
     let next_range = |cluster: &mut Cluster| {
         cluster.until(|cluster| !cluster[3].wanted.jobs.is_empty());
         cluster[3].run_jobs();
-        match cluster[3].wanted.asked.lock().unwrap()[0].1.piece {
+        match cluster[3].wanted.asked.lock()[0].1.piece {
             Piece::Snapshot { position, .. } => position,
             other => panic!("it asks for {other:?}"),
         }
     };
     assert_eq!(next_range(&mut cluster), 0);
     let second = next_range(&mut cluster);
-    cluster[3].wanted.asked.lock().unwrap().clear();
+    cluster[3].wanted.asked.lock().clear();
     cluster.run_jobs(3);
     assert_eq!((next_range(&mut cluster), second > 0), (second, true));
     for _ in 0..2 {
@@ -161,7 +161,7 @@ fn a_new_leader_interrupts_a_transfer_from_one_that_never_responds() {
     cluster.link(3);
     cluster.until(|cluster| !cluster[3].wanted.jobs.is_empty());
     cluster[3].run_jobs();
-    let _unanswered = cluster[3].wanted.asked.lock().unwrap().pop().unwrap();
+    let _unanswered = cluster[3].wanted.asked.lock().pop().unwrap();
     cluster.cut(1);
     cluster.release(3);
     cluster.until(|cluster| cluster[3].notes() == cluster[2].notes());

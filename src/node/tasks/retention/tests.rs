@@ -11,8 +11,9 @@ use balsa_state::catalog::{CatalogCommand, ConfigureTopic, SettingsChange};
 use balsa_state::partition::{QueueChange, QueueCommand};
 use balsa_storage::disk::sim::SimDisk;
 use balsa_storage::segments::{Segments, SegmentsOptions};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 const HOUR: u64 = 3_600_000;
 const QUESTION: PartitionCommand = PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) };
@@ -46,7 +47,7 @@ impl Story {
         let stamps = story.stamps.clone();
         story.node.driver().script = Some(Box::new(move |request| {
             let DriverRequest::OffsetForTime { group, time, reply, .. } = request else { return Some(request) };
-            let older = stamps.lock().unwrap()[&group].partition_point(|stamp| *stamp < time);
+            let older = stamps.lock()[&group].partition_point(|stamp| *stamp < time);
             let _ = reply.send(Ok(Ok(Offset(older as u64))));
             None
         }));
@@ -64,7 +65,7 @@ impl Story {
             self.node.agree(group, &one_record());
         }
         self.node.driver().group(group).set_time(TimestampMs(self.now));
-        self.stamps.lock().unwrap().insert(group, stamps);
+        self.stamps.lock().insert(group, stamps);
         group
     }
 

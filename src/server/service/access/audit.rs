@@ -11,11 +11,12 @@ use balsa_common::ids::Incarnation;
 use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, REFUSALS_MAX, RIGHT_NAME_BYTES_MAX};
 use balsa_common::telemetry::AUDIT;
 use balsa_state::access::Access;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{json, Value};
 use slog::{info, Logger};
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -59,7 +60,7 @@ impl Audit {
     }
 
     fn tables(&self) -> MutexGuard<'_, Tables> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock()
     }
 }
 

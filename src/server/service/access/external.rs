@@ -12,10 +12,11 @@ use balsa_access::{Issuer, TokenId, UNKNOWN_GROUPS};
 use balsa_common::ids::TimestampMs;
 use balsa_oidc::{Jwt, TokenError, Verified};
 use balsa_state::access::Access;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const CACHE_BYTES_MAX: usize = 16 << 20;
@@ -93,12 +94,12 @@ impl Logins {
 
     fn get(&self, token: &str) -> Option<Arc<Login>> {
         let key = Logins::key(token);
-        let login = self.0.lock().unwrap_or_else(PoisonError::into_inner).by_signature.get(&key).cloned();
+        let login = self.0.lock().by_signature.get(&key).cloned();
         login.filter(|login| *login.token == *token)
     }
 
     fn insert(&self, login: Arc<Login>) {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if cache.bytes > CACHE_BYTES_MAX {
             *cache = Cache::default();
         }

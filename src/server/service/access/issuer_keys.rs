@@ -10,9 +10,10 @@ use balsa_common::ids::Revision;
 use balsa_oidc::TokenFiles;
 use balsa_state::access::AccessFault;
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use slog::{info, warn};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{sleep, sleep_until, Instant};
 
@@ -37,7 +38,7 @@ struct Fetches {
 
 impl IssuerKeys {
     fn fetches(&self) -> MutexGuard<'_, BTreeMap<String, Fetches>> {
-        self.fetches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fetches.lock()
     }
 
     fn failure(&self, issuer: &str) -> Option<String> {

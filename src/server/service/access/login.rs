@@ -17,8 +17,9 @@ use balsa_common::limits::{PASSWORD_BYTES_MAX, TOKEN_MS, TOKEN_MS_MAX};
 use balsa_oidc::TokenError;
 use balsa_state::access::Access;
 use base64::prelude::{Engine, BASE64_STANDARD};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct Passwords {
@@ -178,7 +179,7 @@ impl AccessControl<'_> {
             return Ok(self.wrong_password(name));
         };
         let proof = access.users().get(name).map(|user| (user.password_revision, sign(secret, "password", password)));
-        let checked = || passwords.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let checked = || passwords.checked.lock();
         let user = |(revision, _)| Identity::User(name.into(), Credential::Password(revision));
         let known = || proof.filter(|proof| checked().get(name) == Some(proof)).map(user);
         if let Some(user) = known() {

@@ -12,9 +12,10 @@ use balsa_common::results::Rejection;
 use balsa_state::catalog::inherits_fences;
 use balsa_state::partition::{ConditionalCommand, Fence, PartitionCommand, LEVEL_OF_CONDITIONS};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Beyond that, this node forgets them all, and asks the partitions again.
 const REMEMBERED_MAX: usize = 65_536;
@@ -25,7 +26,7 @@ pub(super) struct InheritedFences(Mutex<BTreeSet<(GroupId, String)>>);
 
 impl InheritedFences {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<(GroupId, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

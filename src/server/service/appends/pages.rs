@@ -12,8 +12,9 @@ use balsa_common::limits::{ENTRY_BYTES_MAX, OUTCOME_PAGE_LEN};
 use balsa_group::driver::{CommandError, ReadOutcome};
 use balsa_state::partition::{IdempotencyKey, Outcome, OutcomePage, OutcomePages, PartitionCommand, SavePage, Saved};
 use balsa_storage::key_index::Filter;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A lookup tests up to a thousand filters, and should seldom read a page in vain.
@@ -31,7 +32,7 @@ pub(super) struct PageFilters(Mutex<BTreeMap<GroupId, Filters>>);
 
 impl PageFilters {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Filters>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

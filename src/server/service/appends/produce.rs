@@ -19,10 +19,10 @@ use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
 use balsa_state::catalog::{CatalogCommand, DECOMPRESSED_BYTES_MAX};
 use balsa_state::partition::{ConditionalCommand, Fence, PartitionCommand, TransactionCommand};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ pub(super) struct InFlight(Mutex<BTreeMap<GroupId, Budget>>);
 impl InFlight {
     pub fn of(&self, group: GroupId) -> Budget {
         let new = || Budget::new(resource::PARTITION_APPENDS);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone()
+        self.0.lock().entry(group).or_insert_with(new).clone()
     }
 }
 
@@ -163,7 +163,7 @@ impl Appends<'_> {
     }
 
     pub(in crate::service) async fn unused_producer(self) -> Result<ProducerId, ServiceError> {
-        let next = || self.state.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = || self.state.producer_ids.0.lock().next();
         if let Some(id) = next() {
             return Ok(ProducerId(id));
         }
@@ -171,8 +171,7 @@ impl Appends<'_> {
         let ProducerId(first) = self.service.replicate("producer ids", GroupId::CATALOG, give).await?.reply;
         let first = first + self.service.cluster_id().map_or(0, id_offset);
         // A concurrent call may have reserved another range. Its remaining ids are discarded.
-        *self.state.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner) =
-            first + 1..first + u64::from(IDS_AT_ONCE);
+        *self.state.producer_ids.0.lock() = first + 1..first + u64::from(IDS_AT_ONCE);
         Ok(ProducerId(first))
     }
 

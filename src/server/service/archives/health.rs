@@ -6,8 +6,8 @@ use balsa_common::ids::GroupId;
 use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_peers::health::ArchiveReach;
 use balsa_state::catalog::Catalog;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 const WARNING_LAG_MS: u64 = 60_000;
@@ -58,7 +58,7 @@ impl UploadReport {
 
 impl<'a> Archives<'a> {
     fn reports(self) -> MutexGuard<'a, BTreeMap<GroupId, UploadReport>> {
-        self.state.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.0.lock()
     }
 
     pub fn report(self, group: GroupId, change: impl FnOnce(&mut UploadReport)) {

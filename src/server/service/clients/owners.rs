@@ -12,8 +12,8 @@ use balsa_group::replica::Role;
 use balsa_monitoring::problem::{AffectedLog, Problem, ProblemKind};
 use balsa_state::catalog::TopicKind;
 use balsa_state::MachineView;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ impl Creators {
 
 impl<'a> Clients<'a> {
     fn owners(self) -> MutexGuard<'a, State> {
-        self.state.owners.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.owners.0.lock()
     }
 
     /// The caller has sent the first batch of an idempotent producer.

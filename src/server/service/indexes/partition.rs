@@ -13,10 +13,11 @@ use balsa_group::driver::ReadOutcome;
 use balsa_state::partition::IndexRule;
 use balsa_storage::key_index::{hash_of, Coverage, Entry, IndexDir, Order, Run, Table};
 use balsa_storage::segments::ReadBatch;
+use parking_lot::{Mutex, MutexGuard};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -80,7 +81,7 @@ impl PartitionIndex {
     }
 
     pub fn parts(&self) -> MutexGuard<'_, Parts> {
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.parts.lock()
     }
 
     /// Starts from these runs, or from nothing.
@@ -109,7 +110,7 @@ impl PartitionIndex {
     pub fn trouble(&self) -> Option<String> {
         let (covered, missed_end) = (*self.covered.borrow(), self.missed_end.load(Ordering::Relaxed));
         let lag = (covered.0 < missed_end).then(|| format!("it has reached only offset {covered} of {missed_end}"));
-        self.disk_error.lock().unwrap_or_else(PoisonError::into_inner).clone().or(lag)
+        self.disk_error.lock().clone().or(lag)
     }
 
     /// The first offsets that may have a key with this hash; none only if there are none. `None` if that is unknown for now.

@@ -6,7 +6,7 @@ use balsa_common::ids::Offset;
 use balsa_state::partition::PartitionView;
 use balsa_storage::segments::Needed;
 use balsa_storage::segments::ReadBatch;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// A key has one slot, and displaces whatever is there. Together they take under 20 MB.
 const SLOTS: usize = if cfg!(madsim) { 4 } else { 8 << 10 };
@@ -47,7 +47,7 @@ pub(super) struct RecentRecords(Mutex<Vec<Option<Box<Slot>>>>);
 
 impl RecentRecords {
     fn slots(&self) -> MutexGuard<'_, Vec<Option<Box<Slot>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn get(&self, place: Place, key: &[u8]) -> Option<Committed> {

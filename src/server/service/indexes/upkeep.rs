@@ -14,7 +14,7 @@ use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -63,7 +63,7 @@ impl PartitionIndex {
 
     /// Keeps a failure for the node's status, and logs the first of a series.
     fn noting<T>(&self, result: io::Result<T>, log: &Logger) -> io::Result<T> {
-        let mut noted = self.disk_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.disk_error.lock();
         if let (Err(error), None) = (&result, &*noted) {
             warn!(log, "cannot open or write the key index"; "group" => self.group.0, "reason" => %error,
                 "advice" => "check the disk's space and permissions; the node keeps trying");

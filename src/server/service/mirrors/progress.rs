@@ -10,8 +10,8 @@ use balsa_common::telemetry::listed_up_to;
 use balsa_monitoring::problem::{Problem, ProblemKind};
 use balsa_state::catalog::{Catalog, CatalogPartition};
 use balsa_state::partition::{Mirror, MirrorReport};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How often a report is stored while the source grows, and while it does not.
 const BUSY_INTERVAL_MS: u64 = 5_000;
@@ -41,7 +41,7 @@ pub struct MirrorFigures {
 
 impl<'a> Mirrors<'a> {
     fn progress(self) -> MutexGuard<'a, BTreeMap<GroupId, Progress>> {
-        self.state.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.0.lock()
     }
 
     pub(super) fn remember(self, group: GroupId, report: &MirrorReport) {

@@ -45,7 +45,7 @@ pub struct Monitoring<'a> {
 pub(super) struct MonitoringState {
     /// Scrapes take turns: older numbers after newer ones would look like a restart.
     ledger: tokio::sync::Mutex<Ledger>,
-    recent_events: std::sync::Mutex<RecentEvents>,
+    recent_events: parking_lot::Mutex<RecentEvents>,
     registry: Registry,
     refused_clients: OnceAMinute,
     client_ports: std::sync::OnceLock<ClientPorts>,

@@ -10,8 +10,8 @@ use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_monitoring::events::{describe, EventKind, Fault, Outage, RecentEvent, RecentEvents, Subject};
 use futures::future::BoxFuture;
+use parking_lot::MutexGuard;
 use std::collections::BTreeSet;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -94,7 +94,7 @@ impl<'a> Monitoring<'a> {
     }
 
     fn events(self) -> MutexGuard<'a, RecentEvents> {
-        self.state.recent_events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.recent_events.lock()
     }
 }
 

@@ -10,8 +10,9 @@ use crate::service::Service;
 use balsa_common::ids::{GroupId, Term};
 use balsa_group::driver::Leadership;
 use balsa_state::partition::{Queue, Span};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -58,7 +59,7 @@ impl ActiveQueues {
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<Key, ActiveQueue>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

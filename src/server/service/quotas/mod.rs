@@ -28,7 +28,7 @@ pub struct Quotas<'a> {
 #[derive(Default)]
 pub(super) struct QuotasState {
     /// For producing and for consuming.
-    quota_buckets: [std::sync::Mutex<throttle::Buckets>; 2],
+    quota_buckets: [parking_lot::Mutex<throttle::Buckets>; 2],
 }
 
 impl Service {

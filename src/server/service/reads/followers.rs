@@ -7,8 +7,8 @@ use super::Reads;
 use crate::router::Leader;
 use crate::service::{Found, Position, Target};
 use balsa_common::ids::{GroupId, NodeId, Offset, Term};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ enum Route {
 
 impl ReadRoutes {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Route>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

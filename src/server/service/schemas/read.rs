@@ -8,7 +8,7 @@ use balsa_client::ReadFrom;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::metrics::Failure;
 use balsa_state::catalog::{CatalogPartition, TopicKind};
-use std::sync::{MutexGuard, PoisonError};
+use parking_lot::MutexGuard;
 use std::time::Duration;
 use tokio::time::{timeout, Instant};
 
@@ -81,7 +81,7 @@ impl<'a> Schemas<'a> {
     }
 
     fn schema_cache(self) -> MutexGuard<'a, Cache> {
-        self.schema_log.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.schema_log.cache.lock()
     }
 
     /// Folds one chunk into the cache, so that a request that is cancelled leaves its progress to the next.

@@ -9,8 +9,9 @@ use balsa_state::catalog::{Cleanup, ConfigureTopic, KeptSettings};
 use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand};
 use balsa_state::proposal::Proposal;
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Tells a reader that keeps a table whether it may have missed a tombstone. Both are zero without compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -110,6 +111,6 @@ impl Topics<'_> {
     }
 
     fn grown_bytes(&self) -> MutexGuard<'_, BTreeMap<GroupId, u64>> {
-        self.state.compaction_growth.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.compaction_growth.lock()
     }
 }

@@ -57,7 +57,7 @@ const QUICK_LISTING_PARTITIONS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct TopicsState {
-    compaction_growth: std::sync::Mutex<std::collections::BTreeMap<balsa_common::ids::GroupId, u64>>,
+    compaction_growth: parking_lot::Mutex<std::collections::BTreeMap<balsa_common::ids::GroupId, u64>>,
     /// Held while a large listing waits for its turn.
     listing: tokio::sync::Mutex<()>,
 }

@@ -8,9 +8,10 @@ use balsa_common::ids::GroupId;
 use balsa_state::catalog::TopicKind;
 use balsa_state::stepped::SteppedState;
 use balsa_state::MachineView;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// Ids that a connection remembers. A forgotten one costs its client a reconnect.
 const IDS_MAX: usize = 256;
@@ -52,13 +53,13 @@ impl ConnectionOrder {
         if self.is_exempt.load(Ordering::Relaxed) {
             return u64::MAX;
         }
-        let own = self.accepted.lock().unwrap_or_else(PoisonError::into_inner).get(channel).copied();
+        let own = self.accepted.lock().get(channel).copied();
         let seen = own.or(self.first_response.get().copied().flatten());
         seen.filter(|(of, _)| *of == group).map_or(0, |(_, step)| step)
     }
 
     pub(super) fn accepted(&self, group: GroupId, channel: Channel, step: u64) {
-        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accepted = self.accepted.lock();
         accepted.insert(channel, (group, step));
         if accepted.len() > IDS_MAX {
             let oldest = accepted.values().min().copied();

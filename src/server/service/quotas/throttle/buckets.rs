@@ -8,8 +8,9 @@
 //! gains nothing.
 
 use balsa_common::limits::QUOTA_BUCKETS_MAX;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -219,7 +220,7 @@ impl SharedBucket {
     }
 
     fn lock(&self) -> MutexGuard<'_, Bucket> {
-        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
+        self.bucket.lock()
     }
 
     /// The bucket, refilled up to `now`.

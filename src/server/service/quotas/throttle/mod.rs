@@ -18,7 +18,7 @@ use balsa_common::metrics::Counter;
 use balsa_state::catalog::QuotaKind;
 use buckets::{BucketKey, Debtor, SharedBucket};
 use share::PAUSE_MAX;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
 
@@ -74,7 +74,7 @@ impl Quotas<'_> {
     /// `None` if the caller has no such quota.
     fn bucket(self, kind: QuotaKind) -> Option<Arc<SharedBucket>> {
         let key = self.bucket_key(kind)?;
-        let mut buckets = self.state.quota_buckets[kind as usize].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.state.quota_buckets[kind as usize].lock();
         Some(buckets.get(key, Instant::now()))
     }
 

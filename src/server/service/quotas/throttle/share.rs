@@ -1,7 +1,8 @@
 //! Makes one caller wait for its part of a bucket. `buckets` has the arithmetic.
 
 use super::buckets::{Bucket, Debtor, SharedBucket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, Instant};
 
@@ -41,7 +42,7 @@ impl Drop for Prepayment<'_> {
 
 impl QuotaShare {
     fn account(&self) -> MutexGuard<'_, Option<Account>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// `None` if the caller is new to this bucket.

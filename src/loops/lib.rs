@@ -1,7 +1,7 @@
-//! Opens a node's replicas and starts their event loops.
+//! Opens a node's replicas and starts their event loops: consensus from `group`, with the state machines from `state`.
 //!
-//! Generic and async code is compiled in the crate that uses it. These plain functions keep consensus in this
-//! crate, so that its speed does not depend on how the node's startup code is optimised.
+//! Nothing else belongs here. Generic code is compiled in the crate that uses it, so these plain functions have consensus
+//! compiled once, and optimised for speed.
 
 use balsa_group::driver::{self, Connections, DriverError, DriverHandle, Ended, Opened};
 use balsa_group::host::HostOptions;
