@@ -4,7 +4,7 @@
 //! append has a scheduled start, from which its latency is measured. This avoids coordinated omission, which makes a
 //! stalled server look fast. Latency always ends at the acknowledgement.
 //!
-//! The arguments are in `balsa-cli`, which a release build does not optimise. Each load therefore starts through a boxed
+//! The arguments are in `balsa-cli`, which a release build optimises for size. Each load therefore starts through a boxed
 //! future, so that its code is compiled here. Comparisons with other systems are in `cluster/compare`.
 
 // Unlike the standard macro, this one does not panic if standard error is closed.

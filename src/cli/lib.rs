@@ -3,7 +3,7 @@
 //! One file per command. Data goes to standard output, everything else to standard error. Progress is shown on a
 //! terminal only. A broken pipe is not an error. Errors say what to do next.
 //!
-//! A release build does not optimise this crate. Code that handles every record belongs in `balsa-records` or
+//! A release build optimises this crate for size. Code that handles every record belongs in `balsa-records` or
 //! `balsa-bench`, and what the mirror also needs in `balsa-terminal`.
 
 // Unlike the standard macros, these do not panic if standard error is closed.

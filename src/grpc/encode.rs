@@ -3,21 +3,21 @@
 use balsa_client::{AppendConditions, Partition, Topic};
 use balsa_common::ids::{Digest, Offset};
 use balsa_common::wire;
-pub(super) use balsa_server::rpc::errors::leader_to_wire as leader;
+pub use balsa_server::rpc::errors::leader_to_wire as leader;
 use balsa_server::service::Acknowledgement;
 use bytes::Bytes;
 
-pub(super) fn digest(digest: Digest) -> Bytes {
+pub fn digest(digest: Digest) -> Bytes {
     Bytes::copy_from_slice(&digest.0)
 }
 
 /// The other way: what an append asks for besides its batch.
-pub(super) fn conditions(expected_offset: Option<u64>, fence: Option<wire::Fence>) -> AppendConditions {
+pub fn conditions(expected_offset: Option<u64>, fence: Option<wire::Fence>) -> AppendConditions {
     let fence = fence.map(|fence| (fence.name, fence.token));
     AppendConditions { expected_offset: expected_offset.map(Offset), fence }
 }
 
-pub(super) fn receipt(topic: String, acknowledged: Acknowledgement) -> wire::Receipt {
+pub fn receipt(topic: String, acknowledged: Acknowledgement) -> wire::Receipt {
     let Acknowledgement { receipt, leader: its_leader } = acknowledged;
     wire::Receipt {
         topic,
@@ -32,7 +32,7 @@ pub(super) fn receipt(topic: String, acknowledged: Acknowledgement) -> wire::Rec
     }
 }
 
-pub(super) fn topic(topic: Topic) -> wire::Topic {
+pub fn topic(topic: Topic) -> wire::Topic {
     wire::Topic {
         name: topic.name,
         id: topic.id,
@@ -48,7 +48,7 @@ pub(super) fn topic(topic: Topic) -> wire::Topic {
 }
 
 /// `None` if the caller may not see the values.
-pub(super) fn settings(values: Option<Vec<(&str, String)>>) -> wire::Settings {
+pub fn settings(values: Option<Vec<(&str, String)>>) -> wire::Settings {
     let setting = |(name, value): (&str, String)| wire::Setting { name: name.to_owned(), value: Some(value) };
     wire::Settings { is_hidden: values.is_none(), values: values.into_iter().flatten().map(setting).collect() }
 }

@@ -8,7 +8,6 @@ use balsa_common::wire::append_to_key_request::Condition;
 use balsa_common::wire::{self, internal};
 use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, Conditions, KeyAppend, KeyCondition, KeyQuery, ServiceError, Target};
-use balsa_state::catalog::IndexCheck;
 use balsa_state::partition::{IdempotencyKey, RequestId};
 use prost::Message;
 use tonic::{Request, Response};
@@ -67,26 +66,6 @@ impl GrpcService {
         Ok(wire::AppendToKeyResponse {
             receipt: Some(encode::receipt(request.topic, done)),
             version: version.map(|version| version.to_string()),
-        })
-    }
-
-    pub(super) async fn index_of(&self, topic: &str) -> Result<wire::IndexStatus, ServiceError> {
-        let Some((check, partitions)) = self.service.indexes().describe(topic).await? else {
-            return Ok(wire::IndexStatus::default());
-        };
-        let (state, misplaced) = match check {
-            IndexCheck::Pending => (wire::index_status::State::Building, None),
-            IndexCheck::Passed => (wire::index_status::State::Ready, None),
-            IndexCheck::Misplaced { partition, offset } => {
-                (wire::index_status::State::Unusable, Some((partition, offset)))
-            }
-        };
-        Ok(wire::IndexStatus {
-            state: state.into(),
-            offsets: partitions.iter().map(|it| it.tail.0 - it.start.0).sum(),
-            indexed_offsets: partitions.iter().map(|it| it.indexed.0.saturating_sub(it.start.0)).sum(),
-            misplaced_partition: misplaced.map_or(0, |(partition, _)| partition),
-            misplaced_offset: misplaced.map_or(0, |(_, offset)| offset.0),
         })
     }
 

@@ -4,7 +4,7 @@
 //! it waits on all leaders with calls that lock nothing. It therefore locks no more than it returns, unless a node fails.
 
 use super::records::record_to_wire;
-use super::GrpcService;
+use super::{coordinator, GrpcService};
 use balsa_access::Operation;
 use balsa_batch as batch;
 use balsa_common::ids::Offset;
@@ -87,7 +87,7 @@ impl wire::queues_server::Queues for GrpcService {
             let host = request.extensions().get::<Arrival>().map(|arrival| arrival.host().to_string());
             request.get_mut().host = host.unwrap_or_default();
         }
-        if let Some(hop) = self.coordinator(&request).await? {
+        if let Some(hop) = coordinator(&self.service, &request).await? {
             let call = |channel, asked| async move { QueuesClient::new(channel).heartbeat(asked).await };
             return hop.call(request.into_inner(), call).await?;
         }

@@ -79,7 +79,7 @@ impl wire::records_server::Records for GrpcService {
     }
 }
 
-pub(super) fn plain_record(record: wire::Record) -> PlainRecord {
+pub fn plain_record(record: wire::Record) -> PlainRecord {
     PlainRecord {
         key: record.key,
         value: record.value,

@@ -1,62 +1,22 @@
 //! The calls of `balsa.v1` on a stub node, and through them the operations of the service.
 
-mod access;
 mod append;
-mod cluster;
-mod figures;
-mod forwarding;
-mod nodes;
 mod read;
-mod replicas;
 mod stream;
-mod topics;
 mod unary;
 
+use super::stub::*;
 use super::GrpcService;
 use balsa_common::ids::GroupId;
 use balsa_common::wire::{self, Reason};
-use balsa_server::rpc::Reply;
 use balsa_server::stub::callers::right;
 use balsa_server::stub::serving::*;
 use balsa_server::stub::{at_once, settle};
 use prost::Message;
-use std::future::Future;
 use tonic::{Request, Status};
 
 const CATALOG: GroupId = GroupId::CATALOG;
 
 fn calls(node: &ServingNode) -> GrpcService {
     GrpcService { service: node.service.clone() }
-}
-
-fn leader(node: u32, term: u64) -> Option<wire::Leader> {
-    Some(wire::Leader { node, term, address: format!("127.0.0.{node}:1") })
-}
-
-fn detail(status: &Status) -> wire::ErrorDetail {
-    let details = wire::RpcStatus::decode(status.details()).expect("it has details").details;
-    wire::ErrorDetail::decode(details[0].value.clone()).expect("they can be read")
-}
-
-/// The answer to a call that waits for nothing.
-async fn answer<T>(call: impl Future<Output = Reply<T>>) -> T {
-    at_once(call).await.expect("it is answered").into_inner()
-}
-
-async fn failure<T>(call: impl Future<Output = Reply<T>>) -> Status {
-    at_once(call).await.err().expect("it fails")
-}
-
-/// Why a call did not happen, with what was wanted and its limit.
-async fn refusal<T>(call: impl Future<Output = Reply<T>>) -> (Reason, u64, u64) {
-    let status = failure(call).await;
-    let detail = detail(&status);
-    assert_eq!(detail.outcome(), wire::Outcome::DidNotHappen, "{status:?}");
-    (detail.reason(), detail.wanted, detail.limit)
-}
-
-/// The same for a refusal that is told by its words.
-async fn assert_refused<T>(call: impl Future<Output = Reply<T>>, reason: Reason, words: &str) {
-    let status = failure(call).await;
-    assert!(detail(&status).reason() == reason && status.message().contains(words), "{words:?} is not in {status:?}");
 }

@@ -1,6 +1,6 @@
 //! The service for transactions. Other nodes forward all requests but `AddBatch` to the coordinator, at most once.
 
-use super::{encode, GrpcService};
+use super::{coordinator, encode, GrpcService};
 use balsa_access::{Kind, Operation};
 use balsa_common::ids::{Offset, ProducerId};
 use balsa_common::results::{Rejection, TransactionRejection};
@@ -24,7 +24,7 @@ impl GrpcService {
     ) -> Result<Option<Hop>, ServiceError> {
         check_name(id).map_err(|_| TransactionError::BadId)?;
         self.service.access().permit(operation, Kind::TransactionalId, id)?;
-        self.coordinator(request).await
+        coordinator(&self.service, request).await
     }
 }
 
@@ -120,7 +120,7 @@ impl wire::transactions_server::Transactions for GrpcService {
         &self,
         request: Request<wire::ListTransactionsRequest>,
     ) -> Reply<wire::ListTransactionsResponse> {
-        if let Some(hop) = self.coordinator(&request).await? {
+        if let Some(hop) = coordinator(&self.service, &request).await? {
             let call = |channel, asked| async move { there(channel).list_transactions(asked).await };
             return hop.for_read().call(request.into_inner(), call).await?;
         }

@@ -44,6 +44,7 @@ mod unreadable;
 
 pub use named::NamedOptions;
 
+use balsa_budget::Port;
 use balsa_common::metrics::Metrics;
 use balsa_common::watch;
 use balsa_etcd::Etcd;
@@ -52,6 +53,7 @@ use balsa_kafka::{Kafka, KafkaOptions};
 use balsa_peers::{BindError, LinksService, PeerServer};
 use balsa_server::arrival::NamedListener;
 use balsa_server::hop::Hops;
+use balsa_server::rpc::transport::{Others, Routes};
 use balsa_server::rpc::Entrance;
 use balsa_server::service::Service;
 use balsa_server::tls::Tls;
@@ -236,3 +238,8 @@ fn serve(
 
 #[cfg(all(test, not(madsim)))]
 mod tests;
+
+/// Adds all services of `balsa.v1` to what else is at a port.
+fn native_routes(entrance: &Entrance, port: Port, others: Others) -> Routes {
+    balsa_admin::routes(entrance, port, balsa_grpc::routes(entrance, port, others))
+}

@@ -9,7 +9,6 @@ use super::{standard, Protocols, Role};
 use balsa_budget::Port;
 use balsa_common::limits::{CONNECTION_STREAMS_MAX, HTTP1_REQUEST_BYTES_MAX, HTTP2_FRAME_BYTES_MAX};
 use balsa_etcd::Gateway;
-use balsa_grpc as grpc;
 use balsa_peers::{self as peers, LinksService};
 use balsa_server::rpc::metering::Metering;
 use balsa_server::rpc::transport::Routes;
@@ -129,11 +128,11 @@ fn routes(
         None => http
             .routes(
                 Gateway::new(entrance.clone(), etcd.routes(entrance, port, Routes::default())).router(),
-                grpc::routes(entrance, port, Routes::default()),
+                crate::native_routes(entrance, port, Routes::default()),
             )
             .add_service(health.service())
             .add_service(standard::reflection_v1())
             .add_service(standard::reflection_v1alpha()),
     };
-    etcd.routes(entrance, port, grpc::routes(entrance, port, of_this_port.into()))
+    etcd.routes(entrance, port, crate::native_routes(entrance, port, of_this_port.into()))
 }

@@ -3,7 +3,6 @@
 use super::{relay, Protocols, Role};
 use balsa_budget::Port;
 use balsa_common::ids::NodeId;
-use balsa_grpc as grpc;
 use balsa_kafka::Kafka;
 use balsa_net::relay::SIMULATED_PORTS_FROM;
 use balsa_server::arrival::simulated::proof_of;
@@ -51,7 +50,7 @@ pub(super) async fn serve(
         }
         Role::Nodes(links) => (Port::Nodes, Some(links)),
     };
-    let routes = etcd.routes(&entrance, port, grpc::routes(&entrance, port, Server::builder()));
+    let routes = etcd.routes(&entrance, port, crate::native_routes(&entrance, port, Server::builder()));
     tokio::select! {
         biased;
         ended = routes.add_optional_service(links).serve(address) => ended,

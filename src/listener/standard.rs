@@ -6,7 +6,6 @@ pub(super) use real::{reflection_v1, reflection_v1alpha, Health};
 #[cfg(not(madsim))]
 mod real {
     use balsa_common::wire::DESCRIPTORS;
-    use balsa_grpc::SERVICES;
     use tonic_health::pb::health_server::HealthServer;
     use tonic_health::server::{HealthReporter, HealthService};
     use tonic_health::ServingStatus;
@@ -23,7 +22,7 @@ mod real {
         /// Whether the node serves, from now on.
         pub async fn set(&self, serves: bool) {
             let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
-            for service in SERVICES.into_iter().chain([""]) {
+            for service in balsa_grpc::SERVICES.into_iter().chain(balsa_admin::SERVICES).chain([""]) {
                 self.0.set_service_status(service, status).await;
             }
         }

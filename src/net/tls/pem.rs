@@ -8,8 +8,8 @@ use base64::prelude::{Engine, BASE64_STANDARD};
 use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-const BEGIN: &str = "-----BEGIN ";
-const END: &str = "-----END ";
+const BEGIN: &str = "-----BEGIN";
+const END: &str = "-----END";
 
 /// Other blocks that contain certificates, and the commands that convert them.
 const OTHER_CERTIFICATES: [(&str, &str); 4] = [
@@ -23,7 +23,7 @@ const NOT_TEXT: &str = "contains zero bytes, so it is not PEM text; convert UTF-
     `iconv -f UTF-16 -t UTF-8 FILE > NEW`, DER with `openssl x509 -inform der -in FILE -out NEW`, \
     and a .p12 or .pfx with `openssl pkcs12 -nodes -in FILE -out NEW`";
 const BAD_BOUNDARY: &str = "has a BEGIN or END line that is missing, or not alone on its line; unless the file is \
-    truncated, remove spaces and byte-order marks around those lines, and put a line break between blocks";
+    truncated, remove indentation and invisible characters from those lines, and put a line break between blocks";
 const BAD_BASE64: &str = "has a block that is not valid Base64; remove stray characters, such as non-breaking \
     spaces, or copy the file again";
 const HAS_PASSWORD: &str =
@@ -87,7 +87,7 @@ fn parse<T: PemObject>(file: &[u8], wanted: &[&str]) -> Result<Vec<T>, Unfit> {
     let expected = begun.iter().filter(|label| wanted.contains(&label.as_str())).count();
     let text = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
     match T::pem_slice_iter(text).collect::<Result<Vec<T>, Error>>() {
-        _ if begun != labels(file, END) => refuse(BAD_BOUNDARY),
+        _ if begun != labels(file, END) || begun.iter().any(String::is_empty) => refuse(BAD_BOUNDARY),
         Ok(found) if found.len() == expected => Ok(found),
         Err(Error::Base64Decode(_)) => refuse(BAD_BASE64),
         _ => refuse(BAD_BOUNDARY),
@@ -190,6 +190,7 @@ mod tests {
             (format!("{}\n{CERTIFICATE}", &KEY[..31]), BAD_BOUNDARY),
             (format!("{CERTIFICATE}x{CERTIFICATE}"), BAD_BOUNDARY),
             (prefixed("    ", CERTIFICATE), BAD_BOUNDARY),
+            (format!("{CERTIFICATE}{}", CERTIFICATE.replace(' ', "\u{a0}")), BAD_BOUNDARY),
             (written("TRUSTED CERTIFICATE", &[1]) + CERTIFICATE, "openssl x509"),
             (written("X509 CERTIFICATE", &[1]) + CERTIFICATE, "sed "),
             (written("PKCS7", &[1]) + CERTIFICATE, "openssl pkcs7"),

@@ -13,6 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["bench", "records"],
     &["import", "node", "simulation", "terminal"],
     &["listener"],
+    &["admin"],
     &["grpc", "etcd", "kafka", "http"],
     &["registry"],
     &["server"],

@@ -52,7 +52,7 @@ async fn the_size_of_a_topic_has_the_replicas_of_all_nodes_and_is_told_to_who_ma
     hold(&other, 2, &[(t[0], 1, 9, 90), (t[1], 0, 3, 30)]);
     let _ports = link(&node, 2, &other).await;
     [&node, &other].into_iter().for_each(|node| node.allow_ann(&[(Operation::Describe, Kind::Topic, "t")]));
-    let ann = GrpcService { service: node.user("ann").await };
+    let ann = AdminService { service: node.user("ann").await };
     let sizes =
         async || ann.measure_topics(Request::new(wire::MeasureTopicsRequest {})).await.unwrap().into_inner().topics;
     let expected = wire::TopicSize {

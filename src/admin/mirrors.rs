@@ -1,8 +1,9 @@
 //! The service that `balsa mirror` writes through.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_common::ids::{Offset, TopicId};
 use balsa_common::wire::internal::{self as wire, copy_request::Change, mirrors_client::MirrorsClient};
+use balsa_grpc::coordinator;
 use balsa_server::hop::{is_passed_on, LISTING_BYTES_MAX};
 use balsa_server::rpc::Reply;
 use balsa_server::service::mirrors::{CopiedBatch, CopiedPartition, WantedTopic};
@@ -13,7 +14,7 @@ use balsa_state::consumers::OffsetCommit;
 use balsa_state::partition::{LastBatch, MirrorReport, MirrorSource};
 use tonic::{Request, Response};
 
-impl wire::mirrors_server::Mirrors for GrpcService {
+impl wire::mirrors_server::Mirrors for AdminService {
     async fn list_targets(&self, _: Request<wire::ListTargetsRequest>) -> Reply<wire::ListTargetsResponse> {
         let topics = self.service.mirrors().topics().await?;
         let history = self.service.mirrors().history();
@@ -68,7 +69,7 @@ impl wire::mirrors_server::Mirrors for GrpcService {
         &self,
         request: Request<wire::ListCopiedOffsetsRequest>,
     ) -> Reply<wire::CopiedOffsets> {
-        if let Some(hop) = self.coordinator(&request).await? {
+        if let Some(hop) = coordinator(&self.service, &request).await? {
             let call = |channel, asked| async move {
                 MirrorsClient::new(channel)
                     .max_decoding_message_size(LISTING_BYTES_MAX)
@@ -112,7 +113,7 @@ impl wire::mirrors_server::Mirrors for GrpcService {
     }
 }
 
-impl GrpcService {
+impl AdminService {
     async fn change_copy(&self, target: &Target, change: Option<Change>) -> Result<wire::CopyState, ServiceError> {
         let mirrors = self.service.mirrors();
         let with_guards = |guards| wire::CopyState { guards: Some(guards), ..wire::CopyState::default() };

@@ -39,7 +39,7 @@ async fn reads_are_answered_by_a_node_with_a_replica_over_one_hop_at_most() {
     let (node, other, group, _ports) = two_nodes("t", 1).await;
     other.append_at(group, 100, small(2));
     other.append_at(group, 200, large(1, 1_000_000));
-    let (calls, topic) = (calls(&node), || "t".to_owned());
+    let (calls, topic) = (record_calls(&node), || "t".to_owned());
     let tail = wire::TailRequest { topic: topic(), ..Default::default() };
     let at = wire::OffsetForTimeRequest { topic: topic(), partition: 0, time_ms: 101 };
     let read = wire::ReadRequest {
@@ -77,7 +77,7 @@ async fn a_read_is_forwarded_if_the_local_replica_is_removed_while_it_waits() {
         }
         other => Some(other),
     }));
-    let (calls, topic) = (calls(&node), || "t".to_owned());
+    let (calls, topic) = (record_calls(&node), || "t".to_owned());
     let tail = wire::TailRequest { topic: topic(), ..Default::default() };
     assert_eq!(calls.tail(Request::new(tail.clone())).await.unwrap().get_ref().tail, 2);
     assert_eq!(refusal(calls.tail(passed_on(tail))).await.0, Reason::NoLeader);
@@ -181,7 +181,7 @@ async fn a_senseless_change_of_a_group_is_refused_though_its_coordinator_is_away
 async fn a_forwarded_read_counts_its_buffer_and_is_sent_to_the_leader_if_there_is_no_room() {
     let (node, other, group, _ports) = two_nodes("t", 1).await;
     other.append_at(group, 200, large(1, 100_000));
-    let (calls, budget) = (calls(&node), &node.service.budgets().forwarded_reads);
+    let (calls, budget) = (record_calls(&node), &node.service.budgets().forwarded_reads);
     let from = Some(wire::read_request::From::Offset(0));
     let read = || calls.read(Request::new(wire::ReadRequest { topic: "t".into(), from, ..Default::default() }));
     let mut responses = read().await.unwrap().into_inner();

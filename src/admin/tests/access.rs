@@ -13,7 +13,7 @@ async fn a_token_lasts_a_day_unless_its_time_is_named() {
     let password = AccessChange::set_password("admin", b"secret", [1; 16]);
     node.administer(password).await;
     let service = node.enter(Proof::Anonymous, None).await.access().log_in("admin", b"secret").await.unwrap();
-    let admin = GrpcService { service };
+    let admin = AdminService { service };
     for (lasts_ms, expected) in [(0, 86_400_000), (1, 1), (7_200_000, 7_200_000)] {
         let before = node.clock.now().0;
         let issued = answer(admin.issue_token(Request::new(wire::IssueTokenRequest { lasts_ms }))).await;

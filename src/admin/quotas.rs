@@ -1,6 +1,6 @@
 //! The service that lists and changes client quotas.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_common::quotas::QuotaEntity;
 use balsa_common::quotas::QuotaKind::{Consume, Produce};
 use balsa_common::wire;
@@ -8,7 +8,7 @@ use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, ServiceError};
 use tonic::{Request, Response};
 
-impl wire::quotas_server::Quotas for GrpcService {
+impl wire::quotas_server::Quotas for AdminService {
     async fn list_quotas(&self, _: Request<wire::ListQuotasRequest>) -> Reply<wire::ListQuotasResponse> {
         let quotas = self.service.quotas().list_quotas().await?.into_iter();
         let quotas = quotas.map(|(entity, rates)| entity.to_wire([rates.get(Produce), rates.get(Consume)])).collect();

@@ -1,6 +1,6 @@
 //! Serves `balsa node demote` and `balsa node can-stop`.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_common::ids::NodeId;
 use balsa_common::wire::internal::maintenance_server::Maintenance;
 use balsa_common::wire::internal::{CheckNodeRequest, CheckNodeResponse, DemoteNodeRequest, DemoteNodeResponse};
@@ -8,7 +8,7 @@ use balsa_server::rpc::Reply;
 use balsa_server::survey::{survey, Survey};
 use tonic::{Request, Response};
 
-impl Maintenance for GrpcService {
+impl Maintenance for AdminService {
     async fn demote_node(&self, request: Request<DemoteNodeRequest>) -> Reply<DemoteNodeResponse> {
         let DemoteNodeRequest { node, undo } = request.into_inner();
         self.service.nodes().set_demoted(NodeId(node), !undo).await?;

@@ -1,6 +1,6 @@
 //! The service for cluster membership and replica placement.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_access::Operation;
 use balsa_client::{JoinRequest, Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
 use balsa_common::ids::{GroupId, Incarnation, NodeId};
@@ -10,7 +10,7 @@ use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, ServiceError};
 use tonic::{Request, Response};
 
-impl wire::nodes_server::Nodes for GrpcService {
+impl wire::nodes_server::Nodes for AdminService {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
         let wire::JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } =
             request.into_inner();

@@ -1,11 +1,12 @@
 //! The service for the cluster itself: status, the watch of catalog and leaders, and the transfer of a leader.
 
-use super::{encode, GrpcService};
+use super::AdminService;
 use balsa_access::Operation;
 use balsa_client::{CatalogChange, NodeStatus, PartitionStatus};
 use balsa_common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision, TimestampMs};
 use balsa_common::telemetry::chain;
 use balsa_common::wire::{self, cluster_client::ClusterClient};
+use balsa_grpc::encode;
 use balsa_monitoring::problem::Problem;
 use balsa_server::hop::is_passed_on;
 use balsa_server::rpc::Reply;
@@ -17,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use wire::catalog_event::Event;
 
-impl wire::cluster_server::Cluster for GrpcService {
+impl wire::cluster_server::Cluster for AdminService {
     type WatchCatalogStream = BoxStream<'static, Result<wire::CatalogEvent, Status>>;
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::StatusResponse> {

@@ -6,8 +6,7 @@
 //! It uses the other calls of this crate, which authorize and forward each step. The consumer group `GROUP.requeue` records
 //! which letters were sent. A job is sent before that commit, under an idempotency key, so a failure neither loses nor repeats it.
 
-use super::records::plain_record;
-use super::GrpcService;
+use super::AdminService;
 use balsa_access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_common::wire::internal::{
@@ -16,6 +15,7 @@ use balsa_common::wire::internal::{
 use balsa_common::wire::{
     self, consumers_server::Consumers, log_server::Log, records_server::Records, topics_server::Topics,
 };
+use balsa_grpc::{plain_record, GrpcService};
 use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, ServiceError, DEAD_LETTER_PREFIX};
 use balsa_state::catalog::QuotaKind;
@@ -29,7 +29,7 @@ use tonic::{Code, Request, Response, Status};
 /// Each takes two commits, and a call must finish within a client's timeout.
 const LETTERS_PER_CALL: u32 = 25;
 
-impl DeadLetters for GrpcService {
+impl DeadLetters for AdminService {
     async fn requeue(&self, request: Request<RequeueRequest>) -> Reply<RequeueResponse> {
         let RequeueRequest { group, dry_run, mut remaining, previewed, run, may_append } = request.into_inner();
         let settings = self.service.consumer_groups().group_settings(&group).await?;
@@ -76,7 +76,7 @@ impl DeadLetters for GrpcService {
 
 /// One call of `requeue`.
 struct Sender<'a> {
-    grpc: &'a GrpcService,
+    grpc: &'a AdminService,
     name: Arc<str>,
     group: wire::ConsumerGroup,
     /// The consumer group that records which letters were sent.
@@ -232,7 +232,7 @@ impl Sender<'_> {
     }
 }
 
-impl GrpcService {
+impl AdminService {
     fn run_or_new(&self, run: u64) -> u64 {
         match run {
             0 => self.service.queues().new_holder().0,
@@ -259,7 +259,7 @@ impl GrpcService {
         let (committed, mut ranges) = (self.group(progress).await?.unwrap_or_default().positions, Vec::new());
         for partition in 0..first.topic_partitions() {
             let request = wire::TailRequest { topic: topic.into(), partition, ..Default::default() };
-            let ends = self.tail(Request::new(request)).await?.into_inner();
+            let ends = GrpcService { service: self.service.clone() }.tail(Request::new(request)).await?.into_inner();
             let sent =
                 committed.iter().find(|it| it.topic == topic && it.partition == partition).map_or(0, |it| it.offset);
             let (next, end) = (sent.max(ends.start), ends.stable.unwrap_or(ends.tail));
@@ -287,7 +287,7 @@ impl GrpcService {
         let (topic, from) = (topic.into(), Some(wire::read_records_request::From::Offset(offset)));
         let request =
             wire::ReadRecordsRequest { topic, partition, from, count_max, accepts_gaps: true, ..Default::default() };
-        Ok(self.read_records(Request::new(request)).await?.into_inner())
+        Ok(GrpcService { service: self.service.clone() }.read_records(Request::new(request)).await?.into_inner())
     }
 
     /// A letter's job: the original, or else the letter's copy. `None` if there is neither.

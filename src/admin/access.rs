@@ -1,6 +1,6 @@
 //! The service for users, roles and permissions.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_access::{AccessChange, Kind};
 use balsa_common::ids::Revision;
 use balsa_common::wire;
@@ -8,7 +8,7 @@ use balsa_server::rpc::Reply;
 use balsa_server::service::{AccessChanged, Cause, ServiceError};
 use tonic::{Request, Response};
 
-impl wire::access_server::Access for GrpcService {
+impl wire::access_server::Access for AdminService {
     async fn describe_access(&self, _: Request<wire::DescribeAccessRequest>) -> Reply<wire::AccessRules> {
         let access = self.service.access().describe_access().await?;
         let users = access.users().iter().map(|(name, user)| wire::access_rules::User {

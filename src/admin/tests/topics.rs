@@ -167,7 +167,7 @@ async fn an_alteration_that_is_not_allowed_as_a_whole_changes_nothing() {
     let node = ServingNode::among(1).await;
     node.topic("t", 1, 1);
     node.allow_ann(&[(Operation::AlterConfigs, Kind::Topic, "t"), (Operation::Describe, Kind::Topic, "t")]);
-    let ann = GrpcService { service: node.user("ann").await };
+    let ann = AdminService { service: node.user("ann").await };
     for request in [alter(Some(2), Some(700)), wire::AlterTopicRequest { partitions: Some(2), ..retain(Some(5), None) }]
     {
         assert_eq!(refusal(ann.alter_topic(Request::new(request))).await.0, Reason::PermissionDenied);

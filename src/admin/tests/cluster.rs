@@ -88,7 +88,7 @@ async fn the_rules_name_users_switches_and_the_nodes_that_lag_or_lack_tls() {
 
     let ann = wire::access_rules::User { name: "ann".into(), roles: vec![], has_password: true };
     let root = wire::access_rules::User { name: "root".into(), roles: vec!["root".into()], has_password: false };
-    let rules = answer(GrpcService { service: node.user("ann").await }.describe_access(describe())).await;
+    let rules = answer(AdminService { service: node.user("ann").await }.describe_access(describe())).await;
     assert_eq!((rules.users, rules.rights, &*rules.caller), (vec![ann, root], vec![(&right).into()], "ann"));
     assert_eq!((rules.is_on_for_keys, rules.is_on_for_rest, rules.revision), (false, true, changed.revision));
 }

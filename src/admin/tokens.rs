@@ -1,11 +1,11 @@
 //! Explains a token of an identity provider, for `balsa issuer check`.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_common::wire::internal::{tokens_server::Tokens, CheckTokenRequest, CheckTokenResponse};
 use balsa_server::rpc::Reply;
 use tonic::{Request, Response};
 
-impl Tokens for GrpcService {
+impl Tokens for AdminService {
     async fn check_token(&self, request: Request<CheckTokenRequest>) -> Reply<CheckTokenResponse> {
         Ok(Response::new(match self.service.access().explain_jwt(&request.get_ref().token).await? {
             Err(why) => CheckTokenResponse { refusal: why.to_string(), ..Default::default() },

@@ -1,6 +1,6 @@
 //! Passes the command line's requests to the schema registry, which authorizes them.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_common::wire::internal::{schemas_server::Schemas, RegistryRequest, RegistryResponse};
 use balsa_common::wire::Reason;
 use balsa_registry as registry;
@@ -16,7 +16,7 @@ const FAILURES: [(registry::Code, Code, Reason); 5] = [
     (registry::Code::TimedOut, Code::DeadlineExceeded, Reason::TimedOut),
 ];
 
-impl Schemas for GrpcService {
+impl Schemas for AdminService {
     async fn call_registry(&self, request: Request<RegistryRequest>) -> Reply<RegistryResponse> {
         let RegistryRequest { method, path, body } = request.into_inner();
         let response = registry::handle(&self.service, &method, &path, &body, registry::Guids::Shown).await;

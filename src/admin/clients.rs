@@ -1,6 +1,6 @@
 //! Collects the clients of all nodes, for `balsa clients`.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_common::ids::NodeId;
 use balsa_common::wire::internal::clients_client::ClientsClient;
 use balsa_common::wire::internal::{self, clients_server::Clients, ListClientsRequest, ListClientsResponse};
@@ -13,7 +13,7 @@ use tonic::{Request, Response};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Clients for GrpcService {
+impl Clients for AdminService {
     async fn list_clients(&self, request: Request<ListClientsRequest>) -> Reply<ListClientsResponse> {
         let nodes = self.service.keys().members().into_iter().map(|(node, _)| node.id);
         let nodes = Vec::from_iter(nodes.filter(|node| *node != self.service.node() && !is_passed_on(&request)));

@@ -399,7 +399,7 @@ async fn a_nodes_key_may_ask_what_a_mark_would_do_and_sets_none() {
     let (holder, ann) = (node.enter(Proof::Node, None).await, node.user("ann").await);
     for (service, dry_run, is_permitted) in [(&holder, true, true), (&holder, false, false), (&ann, true, false)] {
         let request = Request::new(wire::MarkNodeRequest { dry_run, ..mark(2, Draining) });
-        assert_eq!(GrpcService { service: service.clone() }.mark_node(request).await.is_ok(), is_permitted);
+        assert_eq!(AdminService { service: service.clone() }.mark_node(request).await.is_ok(), is_permitted);
     }
     assert_eq!(mark_of(&node, 2), NodeMark::None);
 }

@@ -1,6 +1,6 @@
 //! The service behind `balsa archive` and `balsa verify --archive`.
 
-use super::GrpcService;
+use super::AdminService;
 use balsa_access::Operation;
 use balsa_common::ids::{LogIndex, NodeId};
 use balsa_common::wire::internal::{self as wire, archives_client::ArchivesClient, change_archive_request::Change};
@@ -12,7 +12,7 @@ use balsa_state::catalog::ChangeArchive;
 use bytes::BytesMut;
 use tonic::{Request, Response};
 
-impl wire::archives_server::Archives for GrpcService {
+impl wire::archives_server::Archives for AdminService {
     async fn get_archive(&self, request: Request<wire::GetArchiveRequest>) -> Reply<wire::ArchiveState> {
         let visible = self.service.archives().visible(request.into_inner().stale).await?;
         Ok(Response::new(visible.map(archive_to_wire).unwrap_or_default()))
@@ -89,7 +89,7 @@ impl wire::archives_server::Archives for GrpcService {
     }
 }
 
-impl GrpcService {
+impl AdminService {
     async fn check_archive_at(&self, node: NodeId, location: &str, probe: u64) -> Result<(), String> {
         let request = wire::CheckArchiveRequest { location: location.to_owned(), probe };
         let call = |channel, asked| async move { ArchivesClient::new(channel).check_archive(asked).await };

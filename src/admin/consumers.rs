@@ -1,30 +1,19 @@
 //! The service for consumer groups. Other nodes forward requests to the coordinator, at most once.
 
-use super::{encode, GrpcService};
+use super::AdminService;
 use balsa_access::Operation;
 use balsa_common::ids::Offset;
 use balsa_common::wire::{self, consumers_client::ConsumersClient};
-use balsa_server::hop::{is_passed_on, Hop, LISTING_BYTES_MAX};
+use balsa_grpc::{coordinator, encode};
+use balsa_server::hop::{is_passed_on, LISTING_BYTES_MAX};
 use balsa_server::rpc::Reply;
 use balsa_server::service::consumers::{check_name, PartitionOffset};
-use balsa_server::service::ServiceError;
 use balsa_server::survey::{consumer_group, consumer_groups};
 use tonic::{Request, Response};
 
-impl GrpcService {
-    /// The route to the group coordinator; `None` if this node is the coordinator, or the request was already
-    /// forwarded.
-    pub(super) async fn coordinator<T>(&self, request: &Request<T>) -> Result<Option<Hop>, ServiceError> {
-        match is_passed_on(request) {
-            true => Ok(None),
-            false => self.service.consumer_groups().coordinator_elsewhere().await,
-        }
-    }
-}
-
-impl wire::consumers_server::Consumers for GrpcService {
+impl wire::consumers_server::Consumers for AdminService {
     async fn list_groups(&self, request: Request<wire::ListGroupsRequest>) -> Reply<wire::ListGroupsResponse> {
-        if let Some(hop) = self.coordinator(&request).await? {
+        if let Some(hop) = coordinator(&self.service, &request).await? {
             let call = |channel, asked| async move {
                 ConsumersClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).list_groups(asked).await
             };
@@ -45,7 +34,7 @@ impl wire::consumers_server::Consumers for GrpcService {
         for position in &request.get_ref().positions {
             self.service.target_for(Operation::Read, &position.topic, position.partition).await?;
         }
-        if let Some(hop) = self.coordinator(&request).await? {
+        if let Some(hop) = coordinator(&self.service, &request).await? {
             let call = |channel, asked| async move { ConsumersClient::new(channel).set_positions(asked).await };
             return hop.call(request.into_inner(), call).await?;
         }
@@ -64,7 +53,7 @@ impl wire::consumers_server::Consumers for GrpcService {
 
     async fn delete_group(&self, request: Request<wire::DeleteGroupRequest>) -> Reply<wire::DeleteGroupResponse> {
         check_name(&request.get_ref().name)?;
-        if let Some(hop) = self.coordinator(&request).await? {
+        if let Some(hop) = coordinator(&self.service, &request).await? {
             let call = |channel, asked| async move { ConsumersClient::new(channel).delete_group(asked).await };
             return hop.call(request.into_inner(), call).await?;
         }

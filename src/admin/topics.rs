@@ -1,15 +1,16 @@
 //! The service for topics.
 
-use super::{encode, GrpcService};
+use super::AdminService;
 use balsa_access::Operation;
 use balsa_client::{NewTopic, Topic};
 use balsa_common::ids::GroupId;
 use balsa_common::wire::compaction_status::{FinishedPass, Pass};
 use balsa_common::wire::{self, topics_client::TopicsClient};
+use balsa_grpc::encode;
 use balsa_server::hop::is_passed_on;
 use balsa_server::rpc::Reply;
-use balsa_server::service::{CleanupChange, CompactionReport};
-use balsa_state::catalog::TopicDefaults;
+use balsa_server::service::{CleanupChange, CompactionReport, ServiceError};
+use balsa_state::catalog::{IndexCheck, TopicDefaults};
 use tonic::{Request, Response};
 
 /// Zero leaves the choice to the cluster.
@@ -54,14 +55,34 @@ fn compaction_status(raft_group: GroupId, report: CompactionReport) -> wire::Com
     }
 }
 
-impl GrpcService {
+impl AdminService {
+    async fn index_of(&self, topic: &str) -> Result<wire::IndexStatus, ServiceError> {
+        let Some((check, partitions)) = self.service.indexes().describe(topic).await? else {
+            return Ok(wire::IndexStatus::default());
+        };
+        let (state, misplaced) = match check {
+            IndexCheck::Pending => (wire::index_status::State::Building, None),
+            IndexCheck::Passed => (wire::index_status::State::Ready, None),
+            IndexCheck::Misplaced { partition, offset } => {
+                (wire::index_status::State::Unusable, Some((partition, offset)))
+            }
+        };
+        Ok(wire::IndexStatus {
+            state: state.into(),
+            offsets: partitions.iter().map(|it| it.tail.0 - it.start.0).sum(),
+            indexed_offsets: partitions.iter().map(|it| it.indexed.0.saturating_sub(it.start.0)).sum(),
+            misplaced_partition: misplaced.map_or(0, |(partition, _)| partition),
+            misplaced_offset: misplaced.map_or(0, |(_, offset)| offset.0),
+        })
+    }
+
     fn to_wire_with_settings(&self, topic: Topic) -> wire::Topic {
         let settings = encode::settings(self.service.topics().visible_settings(&topic.name));
         wire::Topic { settings: Some(settings), ..encode::topic(topic) }
     }
 }
 
-impl wire::topics_server::Topics for GrpcService {
+impl wire::topics_server::Topics for AdminService {
     async fn create_topic(&self, request: Request<wire::CreateTopicRequest>) -> Reply<wire::Topic> {
         let asked = request.into_inner();
         let new = NewTopic {
