@@ -82,7 +82,11 @@ pub const MODULES: [Module; 38] = [
     outer("archive", &["src/archive/"], ""),
     outer("budget", &["src/budget/"], ""),
     outer("monitoring", &["src/monitoring/"], ""),
-    outer("server/other", &["src/server/", "src/registry/", "src/grpc/", "src/admin/", "src/http/", "src/listener/", "src/loops/"], ""),
+    outer(
+        "server/other",
+        &["src/server/", "src/registry/", "src/grpc/", "src/admin/", "src/http/", "src/listener/", "src/loops/"],
+        "",
+    ),
     settings("node/config", &["src/node/config"], "node::config::"),
     outer("node", &["src/node/"], "node::"),
     outer("backup", &["src/backup/"], "backup::"),
