@@ -2,7 +2,8 @@
 
 use super::deadline::{self, Deadline, Expiry};
 use super::{Handler, RequestLimit};
-use crate::arrival::{simulated::proof_of, Arrival, Port, Proof};
+use crate::arrival::{simulated::proof_of, Arrival, Proof};
+use balsa_budget::Port;
 use std::future::Future;
 use tokio::time::Instant;
 use tonic::codegen::{http::uri::PathAndQuery, BoxFuture, BoxMessageStream};
