@@ -7,6 +7,7 @@ mod forwarding;
 mod nodes;
 mod replicas;
 mod topics;
+mod unary;
 
 use super::AdminService;
 use balsa_common::ids::GroupId;

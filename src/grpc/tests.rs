@@ -3,7 +3,6 @@
 mod append;
 mod read;
 mod stream;
-mod unary;
 
 use super::stub::*;
 use super::GrpcService;

@@ -259,8 +259,8 @@ mod tests {
             let utf_16 = Vec::from_iter(format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes));
             for (contents, repair) in [
                 (utf_16, "iconv -f UTF-16"),
-                (format!("  {}", clean.replace('\n', "\n  ")).into_bytes(), "remove spaces"),
-                (format!("{other}\u{feff}{clean}").into_bytes(), "byte-order marks"),
+                (format!("  {}", clean.replace('\n', "\n  ")).into_bytes(), "remove indentation"),
+                (format!("{other}\u{feff}{clean}").into_bytes(), "invisible characters"),
                 (format!("{}{clean}", other.trim_end()).into_bytes(), "line break between blocks"),
                 (clean.replacen('\n', "\n\u{a0}", 1).into_bytes(), "non-breaking spaces"),
             ] {

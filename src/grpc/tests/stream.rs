@@ -127,20 +127,6 @@ async fn plain_records_are_counted_and_measured_at_the_entrance() {
 }
 
 #[tokio::test]
-async fn the_lists_of_other_calls_are_counted_at_the_entrance_too() {
-    use wire::internal::{copy_request, mirrors_client::MirrorsClient, CopyOffsetsRequest, CopyRequest};
-    let (node, entrance) = (ServingNode::among(1).await, Entrance::default());
-    entrance.open(node.service.of_nobody());
-    let mut client = MirrorsClient::new(routes(&entrance, Port::Clients, Default::default()));
-    let append = copy_request::Append { batches: vec![Default::default(); 100_001], ..Default::default() };
-    let copy = CopyRequest { change: Some(copy_request::Change::Append(append)), ..Default::default() };
-    let offsets = CopyOffsetsRequest { offsets: vec![Default::default(); 100_001], ..Default::default() };
-    for refused in [client.copy(copy).await.unwrap_err(), client.copy_offsets(offsets).await.unwrap_err()] {
-        assert_eq!((detail(&refused).reason(), detail(&refused).limit), (Reason::TooLarge, 100_000));
-    }
-}
-
-#[tokio::test]
 async fn a_stream_waits_for_memory_only_if_there_is_room_for_its_buffer() {
     let node = ServingNode::among(1).await;
     node.topic("t", 1, 1);

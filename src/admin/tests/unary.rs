@@ -1,7 +1,7 @@
 //! The framing of a unary call, whatever pieces its request arrives in.
 
 use super::*;
-use crate::entrance::routes;
+use crate::routes;
 use balsa_budget::Port;
 use balsa_server::rpc::Entrance;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, StreamBody};
 use rand::{rngs::StdRng, Rng, SeedableRng};
 use tonic::body::Body;
 use tonic::codegen::{http, Service};
-use tonic::Code;
+use tonic::{Code, Status};
 
 /// The status of a call, and the name of the topic that it describes.
 async fn describe(node: &ServingNode, pieces: Vec<Bytes>) -> Result<String, Code> {
@@ -64,4 +64,18 @@ async fn a_compressed_or_damaged_message_is_refused() {
     let compressed = [&[1], &framed("t")[1..]].concat();
     assert_eq!(describe(&node, vec![compressed.into()]).await, Err(Code::Unimplemented));
     assert_eq!(describe(&node, vec![[prefix(1), vec![0xff]].concat().into()]).await, Err(Code::Internal));
+}
+
+#[tokio::test]
+async fn the_lists_of_other_calls_are_counted_at_the_entrance_too() {
+    use wire::internal::{copy_request, mirrors_client::MirrorsClient, CopyOffsetsRequest, CopyRequest};
+    let (node, entrance) = (ServingNode::among(1).await, Entrance::default());
+    entrance.open(node.service.of_nobody());
+    let mut client = MirrorsClient::new(routes(&entrance, Port::Clients, Default::default()));
+    let append = copy_request::Append { batches: vec![Default::default(); 100_001], ..Default::default() };
+    let copy = CopyRequest { change: Some(copy_request::Change::Append(append)), ..Default::default() };
+    let offsets = CopyOffsetsRequest { offsets: vec![Default::default(); 100_001], ..Default::default() };
+    for refused in [client.copy(copy).await.unwrap_err(), client.copy_offsets(offsets).await.unwrap_err()] {
+        assert_eq!((detail(&refused).reason(), detail(&refused).limit), (Reason::TooLarge, 100_000));
+    }
 }
