@@ -61,8 +61,8 @@ def build_library() -> list[str]:
         [*command.split(), "--message-format=json-render-diagnostics"], cwd=ROOT, check=True, stdout=subprocess.PIPE
     ).stdout
     artifacts = [message for message in map(json.loads, output.splitlines()) if "filenames" in message]
-    # Build scripts and macros have unoptimised copies of some crates.
-    artifacts.sort(key=lambda artifact: artifact["profile"]["opt_level"])
+    # Build scripts and macros have their own copies of some crates, with fewer features.
+    artifacts.sort(key=lambda artifact: len(artifact["features"]))
     libraries = {
         artifact["target"]["name"]: Path(file)
         for artifact in artifacts
