@@ -79,10 +79,11 @@ def read_manual(release: Path) -> dict[str, str]:
     return {str(page.relative_to(release)): page.read_text() for page in pages}
 
 
-def program_of(page: str) -> str:
-    """The Rust blocks of a page, joined; empty if it has none."""
+def programs_of(page: str) -> list[str]:
+    """The Rust blocks of a page, joined. A comment such as `// src/main.rs` begins another program."""
     code = "".join(re.findall(r"^```rust\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
-    return FRAGMENT.replace("STATEMENTS", code) if code and "fn " not in code else code
+    files = [file for file in re.split(r"^(?=// \S+\.rs$)", code, flags=re.MULTILINE) if file]
+    return [file if "fn " in file else FRAGMENT.replace("STATEMENTS", file) for file in files]
 
 
 def crate_of_names(pages: list[str]) -> str:
@@ -121,8 +122,8 @@ def check(release: Path, options: list[str]) -> bool:
 
     manual = read_manual(release)
     for name, page in manual.items():
-        if program := program_of(page):
-            source = (release / name).with_suffix(".rs")
+        for number, program in enumerate(programs_of(page), 1):
+            source = (release / name).with_suffix(f".{number}.rs")
             source.write_text(program)
             results.append(type_checks(source, "--test", "--crate-name=page"))
 

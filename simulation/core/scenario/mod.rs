@@ -1,7 +1,7 @@
 //! Runs the core world by a script: named clients use its partitions and locks, faults begin at given times, and expectations
 //! are checked. Timeouts are production's, and the seed decides only latencies and election timers.
 //!
-//! `balsa sim` reads scenarios from files; `docs/simulation.md` describes them.
+//! `balsa sim` reads scenarios from files; `docs/scenarios.md` describes them.
 
 mod calls;
 mod clients;

@@ -1,5 +1,5 @@
 //! The keys of a sharded election, and each worker's share. Workers in other languages follow the same rules, which
-//! `docs/reference/command-line.md` lists.
+//! `docs/command-line.md` lists.
 
 use crate::observer::below;
 use balsa_client::KeyEntry;

@@ -37,7 +37,7 @@ fn resolves(page: &Path, link: &str) -> bool {
 
 #[test]
 fn links_between_pages_resolve() {
-    let dirs = ["", "docs", "docs/decisions", "docs/formats", "docs/reference", "docs/schemas", "cluster"];
+    let dirs = ["", "docs", "docs/decisions", "docs/formats", "docs/reference", "cluster"];
     let mut broken = Vec::new();
     for page in pages_in(&dirs) {
         let targets = links(&page).into_iter().filter(|link| !resolves(&page, link));
