@@ -57,7 +57,7 @@ const BEFORE: &[(&str, &str, &[&str])] = &[
             "until balsa status --check; do sleep 0.1; done",
         ],
     ),
-    ("docs/running.md", "balsa topic alter", &["balsa topic create access"]),
+    ("docs/production.md", "balsa topic alter", &["balsa topic create access"]),
     ("docs/tutorial.md", "balsa kv put", &["until balsa status --check; do sleep 0.1; done"]),
 ];
 
