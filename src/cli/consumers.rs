@@ -115,6 +115,8 @@ struct ResetArgs {
     #[arg(long)]
     share_group: bool,
     /// Only show the current and the new offsets
+    ///
+    /// This does not check that you have permission to make the change.
     #[arg(long)]
     dry_run: bool,
 }

@@ -47,6 +47,8 @@ Examples:
         #[command(flatten)]
         place: Place,
         /// The value [default: all of standard input]
+        ///
+        /// Empty input is refused. For an empty value, give ''.
         #[arg(allow_negative_numbers = true)]
         value: Option<String>,
         /// Only if the key is absent

@@ -72,6 +72,8 @@ pub(super) struct ElectArgs {
     /// The election's name
     name: String,
     /// The value to publish as leader; optional with --shards
+    ///
+    /// With --shards, the default is the process id and the host name.
     #[arg(required_unless_present_any = ["leader", "shards"])]
     value: Option<String>,
     /// Only print the leader's value; exit with 3 if there is none
@@ -81,6 +83,8 @@ pub(super) struct ElectArgs {
     #[arg(long, short, requires = "leader", conflicts_with_all = ["value", "command"])]
     follow: bool,
     /// Elect a leader for each of N shards
+    ///
+    /// N is at most 10000, and must be the same for all workers. To change it, stop them all first.
     #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, 10_000))]
     #[arg(requires = "purpose", conflicts_with = "wait")]
     shards: Option<u32>,
@@ -97,6 +101,8 @@ pub(super) struct ElectArgs {
 #[derive(Debug, Args)]
 struct Holding {
     /// Fail after waiting this long
+    ///
+    /// The message then shows the holder's value, lease and fencing token.
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     wait: Option<Duration>,
     /// Lease TTL: how long an unresponsive holder keeps the lock

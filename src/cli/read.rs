@@ -14,8 +14,7 @@ use clap::Args;
 #[command(after_help = "\
 Without --partition, all partitions are interleaved; order is kept within each.
 -o json prints one line per record:
-  {\"topic\",\"partition\",\"offset\",\"timestamp\",\"create_time\",\"key\",\"va
-lue\"}
+  {\"topic\",\"partition\",\"offset\",\"timestamp\",\"create_time\",\"key\",\"value\"}
 timestamp is the log append time and create_time the producer's time, both in
 milliseconds. If the key or value is not UTF-8, both are base64 and the line has
 \"encoding\":\"base64\". Headers appear as \"headers\":[{\"key\",\"value\"}].
@@ -58,18 +57,22 @@ pub(super) struct ReadArgs {
     from_beginning: bool,
     /// Stop before an offset or a time
     ///
-    /// The record at that offset is not printed, nor is any that was appended at or after that time.
+    /// The record at that offset is not printed, nor is any that was appended at or after that time. It excludes --last
+    /// and --follow.
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, conflicts_with_all = ["last", "follow"])]
     until: Option<String>,
     /// Print the last N records across all partitions
     ///
-    /// They are chosen by log append time and printed oldest first.
+    /// They are chosen by log append time and printed oldest first. With several partitions, they are buffered in
+    /// memory. --follow continues after them, like `tail -f`.
     #[arg(long, value_name = "N", conflicts_with = "from")]
     last: Option<u64>,
     /// Resume from and commit to this consumer group
     #[arg(long = "as", short = 'g', visible_alias = "group", value_name = "NAME", conflicts_with = "last")]
     group: Option<String>,
     /// With --as, continue although unread records were trimmed
+    ///
+    /// Without this option, the command exits with code 3.
     #[arg(long, requires = "group", hide_short_help = true)]
     skip_trimmed: bool,
     /// Wait for new records until Ctrl-C

@@ -78,6 +78,9 @@ Examples:
         #[arg(long, conflicts_with = "index", hide_short_help = true)]
         no_index: bool,
         /// Set a Kafka topic setting; repeatable
+        ///
+        /// Durations and sizes may have units, as in retention.ms=7d and retention.bytes=10GB. cleanup.policy and
+        /// retention.* cannot be combined with the options for retention and compaction.
         #[arg(long, short, alias = "add-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
         config: Vec<Setting>,
         /// Remove a Kafka topic setting; repeatable

@@ -36,6 +36,8 @@ pub(super) struct TrimArgs {
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
     /// Only show which records would be deleted
+    ///
+    /// This does not check that you have permission to make the change.
     #[arg(long)]
     dry_run: bool,
     /// Also delete records if that frees no space on a full disk
@@ -63,6 +65,8 @@ pub(super) struct PurgeArgs {
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
     /// Only show which records would be deleted
+    ///
+    /// This does not check that you have permission to make the change.
     #[arg(long)]
     dry_run: bool,
 }

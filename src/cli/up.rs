@@ -44,7 +44,8 @@ Examples:
 pub(super) struct UpArgs {
     /// Run in the background until `balsa down`
     ///
-    /// Returns once the nodes serve. Later messages, such as that a node has died, go to DIR/up.log.
+    /// Returns once the nodes serve. Later messages, such as that a node has died, go to DIR/up.log. It excludes
+    /// --temporary, --faults and --spread-leaders.
     #[arg(long, short, conflicts_with_all = ["temporary", "spread_leaders"])]
     #[arg(conflicts_with_all = ["faults", "seed", "fault_every", "fault_for"])]
     detach: bool,

@@ -7,6 +7,7 @@
 mod host;
 mod ignored;
 mod listeners;
+mod raw;
 mod tls;
 mod written;
 
@@ -21,7 +22,7 @@ use balsa_common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PA
 use balsa_common::telemetry::{listed, LogFormat};
 use balsa_server::tls::{Advertised, TlsMode, TlsOptions};
 use balsa_state::catalog::{validate_zone, TopicDefaults};
-use serde::Deserialize;
+use raw::{Raw, RawAdvertise, RawNode};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -132,79 +133,6 @@ pub enum ConfigError {
         problem: String,
         way_out: String,
     },
-}
-
-/// The file, as written.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Raw {
-    node_id: Option<Spanned<u32>>,
-    data_dir: Spanned<PathBuf>,
-    #[serde(default)]
-    allow_volatile_data_dir: bool,
-    listen: RawListen,
-    #[serde(default)]
-    listeners: BTreeMap<String, listeners::RawListener>,
-    advertise: Option<RawAdvertise>,
-    join: Option<Spanned<Vec<String>>>,
-    #[serde(default)]
-    nodes: Vec<RawNode>,
-    zone: Option<Spanned<String>>,
-    zone_file: Option<PathBuf>,
-    log_level: Option<Spanned<String>>,
-    log_format: Option<LogFormat>,
-    tick_ms: Option<Spanned<u64>>,
-    election_ticks: Option<Spanned<u32>>,
-    threads: Option<Spanned<i64>>,
-    reserve_bytes: Option<u64>,
-    segment_bytes: Option<Spanned<u64>>,
-    level_max: Option<Spanned<u32>>,
-    create_topics: Option<bool>,
-    topic_partitions: Option<Spanned<u32>>,
-    #[serde(default)]
-    one_address: bool,
-    origins: Option<Spanned<Vec<String>>>,
-    #[serde(default)]
-    host_names: Vec<String>,
-    #[serde(default)]
-    read_only_page: bool,
-    #[serde(default)]
-    issuer_token_files: BTreeMap<String, PathBuf>,
-    tls: Option<Spanned<String>>,
-    tls_nodes: Option<Spanned<String>>,
-    tls_clients_certificate: Option<Spanned<String>>,
-    tls_clients_names: Option<Spanned<Vec<String>>>,
-    tls_certificate: Option<Spanned<PathBuf>>,
-    tls_key: Option<Spanned<PathBuf>>,
-    tls_ca: Option<Spanned<PathBuf>>,
-    tls_clients_ca: Option<Spanned<PathBuf>>,
-    initial_administrator: Option<Spanned<String>>,
-    initial_administrator_password_file: Option<Spanned<PathBuf>>,
-    #[serde(default)]
-    insecure_beyond_loopback: bool,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RawListen {
-    client: Spanned<String>,
-    peer: Spanned<String>,
-}
-
-/// Where others reach a node that joins, if that is not where it listens.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RawAdvertise {
-    client: Spanned<String>,
-    peer: Spanned<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RawNode {
-    id: Spanned<u32>,
-    client: Spanned<String>,
-    peer: Spanned<String>,
 }
 
 impl NodeConfig {

@@ -1,29 +1,38 @@
-//! Exit codes, and the mapping from failures to them. The table in [`HELP`] is the documented contract.
+//! Exit codes, and the mapping from failures to them. The codes are a documented contract: their comments become the
+//! manual's table, and [`HELP`] summarizes them.
 
 use balsa_client::views::ViewError;
 use balsa_client::{ClientError, Outcome, Reason};
 use std::io;
 use std::process::ExitCode;
 
-/// Everything asked for was done.
+/// Success.
 pub const DONE: u8 = 0;
-/// It failed, for a reason without a code of its own.
+/// A failure that has no code of its own.
 pub(super) const FAILED: u8 = 1;
-/// The command line or an argument is wrong.
+/// The usage, an argument, a schema or a configuration is invalid.
 pub const USAGE: u8 = 2;
-/// The topic, partition or offset is not there.
+/// Something was not found: a topic, partition, key, fence, transactional id, quota, subject, schema, backup or file,
+/// or an offset that was trimmed or is past the end.
 pub(super) const NOT_FOUND: u8 = 3;
-/// Something that had to hold did not.
+/// A precondition failed. For topics and records: the topic exists, the expected offset or the key's version is wrong,
+/// a required fence is missing, the index is unusable, the producer session is lost, or a receipt's record is lost or
+/// replaced. For keys and locks: a lock is lost or busy, an election has another number of shards, the condition of `kv
+/// txn` is false, or `kv import` finds a differing key or a lower revision. For transactions: the transaction is
+/// fenced, or there is none to abort. For schemas: the schema is incompatible, or still referenced. In administration:
+/// a step of `certificate rotate` comes too early, a recovery needs `--force`, or a move was superseded.
 pub(super) const PRECONDITION: u8 = 4;
-/// Nobody could do it, and nothing was done.
+/// The cluster is unavailable. The operation did not happen, and is safe to retry. For `verify`: no fault was found,
+/// but a replica could not be compared.
 pub(super) const UNAVAILABLE: u8 = 5;
-/// It was done or not; nobody can say.
+/// The outcome is unknown: the operation may have happened. For `receipt`: the log cannot tell.
 pub(super) const UNKNOWN: u8 = 6;
-/// Damaged data was found.
+/// Corrupt data was found.
 pub(super) const CORRUPTION: u8 = 7;
-/// The cluster answered, and something is wrong with it.
+/// The cluster responded, but `status --check` or `node can-stop` found a problem, or `rights check` found a node with
+/// outdated permissions.
 pub(super) const NOT_WELL: u8 = 8;
-/// The caller is no user, or lacks the right.
+/// Authentication failed, or permission was denied.
 pub(super) const DENIED: u8 = 9;
 
 /// Shown below the help of `balsa`.

@@ -11,6 +11,9 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, Args)]
 pub struct Common {
     /// Comma-separated servers, as host:port [default: 127.0.0.1:7400, then the other nodes of `balsa up`]
+    ///
+    /// Any nodes will do; commands that keep running discover the others. The default port is 7400, an IPv6 address
+    /// needs brackets, and a leading `http://` is ignored.
     #[arg(
         long,
         global = true,
@@ -24,6 +27,10 @@ pub struct Common {
     #[arg(short, long, global = true, value_enum, default_value = "table", value_name = "FORMAT")]
     pub output: Format,
     /// Time limit for each operation: 500ms, 30s, 2m
+    ///
+    /// An operation that failed without effect is retried for this long. If no server is reachable, a command fails
+    /// after 3 to 5 seconds. Only `kv watch`, a running `work`, and `leaders`, `locks` and `elect` with --follow keep
+    /// waiting.
     #[arg(long, global = true, default_value = "30s", value_name = "TIME", value_parser = values::duration)]
     pub timeout: Duration,
     #[command(flatten)]

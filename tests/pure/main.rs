@@ -5,6 +5,7 @@ mod batch;
 mod cost;
 mod journal_crash;
 mod limits;
+mod reference;
 mod scenarios;
 #[path = "../support/seeds.rs"]
 mod seeds;

@@ -12,6 +12,7 @@ pub mod metrics;
 pub mod numbers;
 pub mod ports;
 pub mod raw;
+pub mod reference;
 pub mod secure;
 pub mod seeds;
 pub mod small_disk;

@@ -78,6 +78,8 @@ pub(super) struct AppendArgs {
     #[arg(long, short, value_name = "K", conflicts_with_all = ["key_separator", "key_field"])]
     key: Option<String>,
     /// Split lines into key and value at C; \t is a tab
+    ///
+    /// The key is the text before the first C, and the value is the rest. Blank lines are skipped.
     #[arg(long, value_name = "C", conflicts_with = "record")]
     key_separator: Option<String>,
     /// Take the key from this field or column
@@ -135,6 +137,8 @@ pub(super) struct AppendArgs {
     #[arg(long)]
     force: bool,
     /// Append only if the first record gets this offset
+    ///
+    /// The command also stops, with exit code 4, if another writer appends between its batches.
     #[arg(long, value_name = "N", conflicts_with = "session")]
     expected_offset: Option<u64>,
     /// Fail if a later lock holder has raised this fence
@@ -153,12 +157,13 @@ pub(super) struct AppendArgs {
     /// Append all lines or none, in one transaction
     ///
     /// It commits at the end of the input, even if the program that wrote the input has failed. A bad line or Ctrl-C
-    /// aborts it. Readers of its partitions wait until it ends.
+    /// aborts it. Readers of its partitions wait until it ends. It excludes --session, --expected-offset and --fence.
     #[arg(long, conflicts_with_all = NOT_ATOMIC)]
     atomic: bool,
     /// With --atomic, abort after this time; at most 1h
     ///
-    /// It counts from when the first records are sent. If the command is killed, readers wait this long.
+    /// It counts from when the first records are sent, which is after 4 MiB or at the end of the input. If the command
+    /// is killed, readers wait this long.
     #[arg(long, requires = "atomic", conflicts_with_all = NOT_ATOMIC, hide_short_help = true)]
     #[arg(value_name = "TIME", default_value = "1m", value_parser = values::duration)]
     transaction_timeout: Duration,

@@ -73,6 +73,9 @@ Examples:
         /// The value [default: standard input, unchanged]
         value: Option<String>,
         /// Delete the key after this time, or with this lease of etcdctl
+        ///
+        /// A time creates a new lease, rounded up to whole seconds, which is not renewed. An id names an existing
+        /// lease, by the 16 hexadecimal digits that `kv put` and etcdctl print.
         #[arg(long, value_name = "TIME|ID", value_parser = lease::parse)]
         lease: Option<lease::LeaseArgument>,
         /// Exit with 4 unless the key last changed at this revision; 0: unless it is absent

@@ -32,12 +32,19 @@ pub(crate) struct FaultArgs {
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<Kind>,
     /// Seed for the fault sequence [default: random]
+    ///
+    /// With the same kinds of faults and number of nodes, a seed repeats the order and duration of the faults, but not
+    /// the outcome of elections.
     #[arg(long, value_name = "N", requires = "faults")]
     seed: Option<u64>,
     /// Average time between faults
+    ///
+    /// Each pause differs from it by up to half.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = values::duration, requires = "faults")]
     fault_every: Duration,
     /// Average duration of a fault
+    ///
+    /// Each fault differs from it by up to half.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::duration, requires = "faults")]
     fault_for: Duration,
 }

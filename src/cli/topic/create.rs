@@ -47,9 +47,14 @@ pub(super) struct CreateArgs {
     #[command(flatten)]
     rules: super::rules::RuleArgs,
     /// Set a Kafka topic setting; repeatable
+    ///
+    /// Durations and sizes may have units, as in retention.ms=7d and retention.bytes=10GB. cleanup.policy and
+    /// retention.* cannot be combined with the options for retention and compaction.
     #[arg(long, short, alias = "topic-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
     config: Vec<Setting>,
     /// Succeed if the topic exists, and leave it as it is
+    ///
+    /// Its settings are not compared with those given here.
     #[arg(long)]
     if_not_exists: bool,
 }

@@ -20,6 +20,8 @@ pub(super) struct DeleteArgs {
     /// The topic
     topic: String,
     /// Only show what would be deleted
+    ///
+    /// This does not check that you have permission to make the change.
     #[arg(long)]
     dry_run: bool,
     /// Succeed if there is no such topic

@@ -5,17 +5,7 @@ use balsa_common::limits::{LISTENERS_BYTES_MAX, LISTENERS_MAX};
 use balsa_listener::NamedOptions;
 use balsa_server::tls::TlsMode;
 use balsa_state::catalog::is_listener_name;
-use serde::Deserialize;
 use std::net::SocketAddr;
-use toml::Spanned;
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RawListener {
-    listen: Spanned<String>,
-    pub advertise: Option<Spanned<String>>,
-    pub tls: Option<Spanned<String>>,
-}
 
 impl Checker<'_> {
     pub(super) fn listeners(

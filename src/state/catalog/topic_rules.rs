@@ -23,11 +23,19 @@ pub const INDEX_SINCE: &str = "balsa.key.index.since";
 /// Hidden: an index's name, and either `ok` or the partition and offset of a misplaced key.
 pub const INDEX_CHECKED: &str = "balsa.key.index.checked";
 
-/// They are listed only if they are set, and a request that restores all defaults leaves them alone.
+/// They are listed only if they are set, and a request that restores all defaults leaves them alone. The comments
+/// become the manual's table.
 pub const OWN_SETTINGS: [(&str, TopicSettingType); 4] = [
+    // Indexes the topic's keys, for lookups and conditions by key. The value is the hash by which all producers must
+    // choose a key's partition: `murmur2`, `crc32` or `fnv1a`. Options: --index and --no-index. See
+    // docs/records-by-key.md.
     (KEY_INDEX, TopicSettingType::Kept(KeptType::Text { default: "none" })),
+    // Allows retention and trims in an indexed topic. A key whose records are gone is absent. Option: --forget-keys.
     (FORGETS_KEYS, TopicSettingType::Kept(KeptType::Flag { default: false })),
+    // The name of a fence. The topic refuses appends that carry no token for it. Option: --require-fence.
     (REQUIRED_FENCE, TopicSettingType::Kept(KeptType::Text { default: "" })),
+    // How long a partition remembers an idempotency key, and so recognizes a retry. It is at least one second, and at
+    // most the default. Option: --retry-period.
     (RETRY_PERIOD, TopicSettingType::Kept(KeptType::Long { default: IDEMPOTENCY_KEY_KEPT_MS as i64 })),
 ];
 

@@ -59,17 +59,30 @@ pub enum KeptType {
 }
 
 /// The supported settings, with Kafka's names and defaults, except that timestamps have no limit until one is set.
-/// [`why_ignored`](super::why_ignored) names those that have no effect.
+/// [`why_ignored`](super::why_ignored) names those that have no effect. The comments on the others become the manual's
+/// table.
 pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
+    // Records are deleted once they are this old, counted from their append and not from the producer's timestamp. -1
+    // means no limit. A new topic may get the cluster's default retention instead. Option: --retention.
     ("retention.ms", RetentionMs),
+    // A partition's oldest records are deleted once it is larger than this. The limit applies to each replica, which
+    // may exceed it by one segment. -1 means no limit. Option: --retention-bytes.
     ("retention.bytes", RetentionBytes),
+    // The size of the largest batch that the topic accepts, after compression. A value above 16 MiB is accepted, but 16
+    // MiB is in effect. Option: --batch-bytes-max.
     ("max.message.bytes", BatchBytes),
+    // Which time Kafka consumers get with a record: the producer's (`CreateTime`) or that of the append
+    // (`LogAppendTime`). A change affects only later records.
     ("message.timestamp.type", TimestampType),
     ("compression.gzip.level", Kept(Int { default: -1 })),
     ("compression.lz4.level", Kept(Int { default: 9 })),
     ("compression.type", Kept(Text { default: "producer" })),
     ("compression.zstd.level", Kept(Int { default: 3 })),
+    // In a compacted topic, the least time that a tombstone stays after compaction has first passed over it. Option:
+    // --tombstone-retention.
     (Cleanup::DELETE_RETENTION, Kept(Long { default: Cleanup::DEFAULT.delete_retention_ms as i64 })),
+    // Marks a dead-letter topic. Balsa does not require the mark, but a topic that is created with it does not get the
+    // cluster's default retention.
     (TAKES_DEAD_LETTERS, Kept(Flag { default: false })),
     ("file.delete.delay.ms", Kept(Long { default: 60_000 })),
     ("flush.messages", Kept(Long { default: i64::MAX })),
@@ -77,26 +90,48 @@ pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     ("follower.replication.throttled.replicas", Kept(List { default: "" })),
     ("index.interval.bytes", Kept(Int { default: 4_096 })),
     ("leader.replication.throttled.replicas", Kept(List { default: "" })),
+    // In an archived topic, replicas delete uploaded records from their disks once this much of the partition follows
+    // them. -1 and -2 set no such limit. Option: --local-retention-bytes.
     (Tiering::LOCAL_BYTES, Kept(Long { default: -2 })),
+    // In an archived topic, replicas delete uploaded records from their disks once they are this old. -1 and -2 set no
+    // such limit. Option: --local-retention.
     (Tiering::LOCAL_MS, Kept(Long { default: -2 })),
+    // In a compacted topic, a replaced value is erased within this time. Option: --compaction-lag-max.
     (Cleanup::LAG_MAX, Kept(Long { default: i64::MAX })),
+    // The size of the largest record in a compressed batch, after decompression. It must be at least 1 MiB, and can
+    // only lower Balsa's own limit. See docs/reference/limits.md.
     (DECOMPRESSED_BYTES_MAX, Kept(Int { default: 2_147_483_639 })),
+    // A record is refused if its producer's timestamp is further than this ahead of the node's clock.
     (TIMESTAMP_AFTER_MAX, Kept(Long { default: i64::MAX })),
+    // A record is refused if its producer's timestamp is further than this in the past.
     (TIMESTAMP_BEFORE_MAX, Kept(Long { default: i64::MAX })),
+    // Compaction starts once this share of a partition's bytes, from 0 to 1, is uncompacted. Option: --dirty-ratio.
     (Cleanup::DIRTY_RATIO, Kept(Double { default: Cleanup::DEFAULT.dirty_ratio_min })),
+    // Records that are younger than this are never compacted, even on request. Option: --compaction-lag-min.
     (Cleanup::LAG_MIN, Kept(Long { default: Cleanup::DEFAULT.lag_ms_min as i64 })),
     (IN_SYNC_MIN, Kept(Int { default: IN_SYNC_MIN_DEFAULT as i32 })),
     ("preallocate", Kept(Flag { default: false })),
     ("remote.copy.lag.bytes", Kept(Long { default: -1 })),
     ("remote.copy.lag.ms", Kept(Long { default: 0 })),
+    // Pauses the topic's uploads to the archive, and its local retention. Archived records stay readable. `balsa
+    // archive pause` and `balsa archive resume` change it.
     (Tiering::PAUSE, Kept(Flag { default: false })),
     ("remote.log.delete.on.disable", Kept(Flag { default: false })),
+    // Uploads the topic's records to the cluster's archive, and is refused if there is none. The options for local
+    // retention set it. A later `false` only pauses the uploads. See docs/archive.md.
     (Tiering::ENABLE, Kept(Flag { default: false })),
+    // Routine compaction spares the newest records within this size, as Kafka spares its active segment. It also limits
+    // the size of archived objects. It does not set the size of files; the node's `segment_bytes` does.
     (Cleanup::SEGMENT_BYTES, Kept(Int { default: Cleanup::DEFAULT.segment_bytes as i32 })),
     ("segment.index.bytes", Kept(Int { default: 10_485_760 })),
     ("segment.jitter.ms", Kept(Long { default: 0 })),
+    // Routine compaction spares the newest records only while they are younger than this. It also limits the time that
+    // an archived object spans.
     (Cleanup::SEGMENT_MS, Kept(Long { default: Cleanup::DEFAULT.segment_ms as i64 })),
     ("unclean.leader.election.enable", Kept(Flag { default: false })),
+    // With `delete`, the retention applies. With `compact`, the topic keeps only the newest record of each key.
+    // `compact,delete` does both, and a policy without `delete` suspends the retention. Options: --compact and
+    // --no-compact. See docs/compaction.md.
     (Cleanup::POLICY, Kept(List { default: "delete" })),
 ];
 

@@ -12,8 +12,6 @@ use balsa::access::AccessChange;
 use balsa::server::service::table::{row_of, TABLE};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
 
 const WITHOUT_RIGHTS: &str = "no-rights";
 /// All rights but the two on the cluster that stand in for one on a topic.
@@ -163,37 +161,4 @@ fn every_request_of_the_table_has_a_case_that_needs_what_its_row_says() {
             assert!(said, "{} needs {:?}, and its row says {:?}", case.request, case.needs, row.needs);
         }
     }
-}
-
-/// The table as the document has it.
-fn to_markdown() -> String {
-    let mut text = "| needs | Kafka | `balsa.v1` | etcd | HTTP, and gRPC's own |\n|---|---|---|---|---|\n".to_owned();
-    for row in TABLE {
-        let mut columns: [Vec<&str>; 4] = Default::default();
-        for request in row.requests {
-            let call = request.rsplit('/').next().expect("a name");
-            match request.split('.').next().expect("a name") {
-                "/balsa" => columns[1].push(call),
-                "/etcdserverpb" | "/v3lockpb" | "/v3electionpb" => columns[2].push(call),
-                "/grpc" => columns[3].push(if request.contains("health") { "Health" } else { "ServerReflection" }),
-                path if path.contains('/') => columns[3].push(request),
-                _ => columns[0].push(request),
-            }
-        }
-        columns[3].dedup();
-        text += &format!("| {} | {} |\n", row.needs, columns.map(|column| column.join(", ")).join(" | "));
-    }
-    text
-}
-
-#[test]
-fn the_document_has_the_table() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/permissions.md");
-    let page = fs::read_to_string(&path).expect("the page");
-    let (before, rest) = page.split_at(page.find("| needs |").expect("the page has a table of rights"));
-    let (table, after) = rest.split_at(rest.find("\n\n").expect("it ends") + 1);
-    if std::env::var_os("BALSA_REWRITE").is_some() {
-        return fs::write(&path, [before, &to_markdown(), after].concat()).expect("the page can be written");
-    }
-    assert_eq!(table, to_markdown(), "BALSA_REWRITE=1 cargo test --test nodes rights::table::the_document rewrites it");
 }

@@ -1,7 +1,7 @@
 //! The permissions that each request needs. The build fails if a supported request has no row here.
 //!
 //! The protocols use this table to refuse anonymous callers before reading their requests. The operations check the
-//! rest. `tests/nodes/rights` tests them against the table, and writes the table into `docs/security.md`.
+//! rest. `tests/nodes/rights` tests them against the table, and `tests/pure/reference` writes it into the manual.
 
 use super::AccessControl;
 use crate::service::ServiceError;
