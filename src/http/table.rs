@@ -1,7 +1,7 @@
 //! The name, help text and source of every metric in `/metrics`.
 //!
-//! `tests/nodes/monitoring` checks that `docs/monitoring.md` lists the same metrics. They follow the Prometheus
-//! conventions: base units, few labels, and the suffix `_total` on counters, which the encoder adds.
+//! `docs/reference/metrics.md` is generated from a scrape, so each help text must make sense alone. The metrics follow the
+//! Prometheus conventions: base units, few labels, and the suffix `_total` on counters, which the encoder adds.
 
 use balsa_budget::{Pressure, ResourceUsage};
 use balsa_common::clock::Clock;
@@ -75,7 +75,7 @@ pub(super) fn text(
     table.appends(&metrics.appends);
     table.reads(&metrics.reads);
     table.key_requests(&metrics.keys);
-    let help = "Leader changes that this node has observed in the whole cluster";
+    let help = "Leader changes in the whole cluster, which this node samples twice a second; aggregate with max";
     table.counter("balsa_leader_changes", help, metrics.leader_changes.get());
     let help = "Time to write and sync a group commit to the journal (write-ahead log)";
     table.durations("balsa_journal_sync_duration_seconds", help, &metrics.journal_syncs);
@@ -159,9 +159,9 @@ impl Table {
         for (labels, counts) in labels.iter().zip(&metrics.throttled) {
             seconds.get_or_create(labels).inc_by(counts.waited_ms.get() as f64 / 1e3);
         }
-        self.0.register("balsa_throttled_seconds", "Time that requests waited for a client quota", seconds);
+        self.0.register("balsa_throttled_seconds", "Time that requests waited for a produce or consume quota", seconds);
         let waits = labels.into_iter().zip(metrics.throttled.iter().map(|counts| counts.waits.get()));
-        self.counters("balsa_throttled_requests", "Requests that waited for a client quota", waits);
+        self.counters("balsa_throttled_requests", "Requests that waited for a produce or consume quota", waits);
     }
 
     fn standstills(&mut self, metrics: &Metrics) {
@@ -169,13 +169,18 @@ impl Table {
         for ((_, cause), ms) in Cause::ALL.iter().zip(&metrics.stood_still_ms) {
             family.get_or_create(&vec![("cause", (*cause).to_owned())]).inc_by(ms.get() as f64 / 1e3);
         }
-        let help = "Time that the node spent in stalls of 100 ms or longer";
+        let help =
+            "Time in stalls of 100 ms or longer, caused by the node's own work or by a machine that gave it no CPU";
         self.0.register("balsa_standstill_seconds", help, family);
     }
 
     fn compaction(&mut self, metrics: &Metrics) {
         let work = &metrics.compaction;
-        self.counter("balsa_compaction_passes", "Compaction passes that this node finished", work.passes.get());
+        self.counter(
+            "balsa_compaction_passes",
+            "Compaction passes that this node finished as leader",
+            work.passes.get(),
+        );
         self.counter("balsa_compaction_read_bytes", "Bytes that compaction passes read", work.read_bytes.get());
         let help = "Bytes that compaction passes appended again, before replication";
         self.counter("balsa_compaction_written_bytes", help, work.written_bytes.get());
@@ -185,30 +190,47 @@ impl Table {
 
     fn archive(&mut self, figures: &ArchiveFigures) {
         self.gauge("balsa_archive_bytes", "Archived bytes of the partitions that this node leads", figures.bytes);
-        self.gauge("balsa_archive_objects", "Objects that contain them", figures.objects);
+        self.gauge("balsa_archive_objects", "Archived objects of the partitions that this node leads", figures.objects);
         self.gauge(
             "balsa_archive_pending_bytes",
-            "Bytes of archived topics that are not uploaded yet",
+            "Bytes of the partitions led by this node that are not uploaded yet, also while the archive is paused",
             figures.pending_bytes,
         );
-        self.gauge("balsa_archive_failing_partitions", "Partitions whose uploads or deletions fail", figures.failing);
+        self.gauge(
+            "balsa_archive_failing_partitions",
+            "Partitions whose uploads to the archive, or deletions from it, fail",
+            figures.failing,
+        );
         self.gauge(
             "balsa_archive_damaged_objects",
-            "Objects that this node found missing or changed",
+            "Archived objects that this node found missing or changed",
             figures.damaged_objects,
         );
-        let help = "For how long a partition's uploads have not caught up";
+        let help = "The longest time for which a partition's uploads to the archive have not caught up";
         self.0.register("balsa_archive_lag_seconds", help, ConstGauge::new(figures.lag_ms_max as f64 / 1e3));
     }
 
     fn mirrors(&mut self, figures: &MirrorFigures) {
         self.gauge("balsa_mirror_partitions", "Mirrored partitions that this node leads", figures.partitions);
-        self.gauge("balsa_mirror_stopped_partitions", "Those whose mirror cannot continue", figures.stopped);
-        self.gauge("balsa_mirror_lag_offsets", "Offsets that they lacked when last compared", figures.lag_offsets);
-        self.gauge("balsa_mirror_missing_items", "Things that a promotion would lack", figures.missing_items);
-        let help = "Offsets that their source deleted before they were copied";
+        self.gauge(
+            "balsa_mirror_stopped_partitions",
+            "Partitions led by this node whose mirror cannot continue",
+            figures.stopped,
+        );
+        self.gauge(
+            "balsa_mirror_lag_offsets",
+            "Offsets that the mirrored partitions led by this node lacked at the mirror's last report",
+            figures.lag_offsets,
+        );
+        self.gauge(
+            "balsa_mirror_missing_items",
+            "Things that the promotion of a mirror would lack, in the whole cluster",
+            figures.missing_items,
+        );
+        let help =
+            "Offsets of the mirrored partitions led by this node that the source deleted before they were copied";
         self.gauge("balsa_mirror_missed_offsets", help, figures.missed_offsets);
-        let help = "They have everything that their source had this long ago";
+        let help = "The mirrored partitions led by this node have everything that their source had this long ago";
         self.0.register("balsa_mirror_lag_seconds", help, ConstGauge::new(figures.lag_ms_max as f64 / 1e3));
     }
 
@@ -218,7 +240,11 @@ impl Table {
         self.counter("balsa_transactions_committed", help, counts.committed.get());
         let help = "Transactions that this node aborted as the coordinator, including those that timed out";
         self.counter("balsa_transactions_aborted", help, counts.aborted.get());
-        self.counter("balsa_transactions_timed_out", "Transactions that this node timed out", counts.timed_out.get());
+        self.counter(
+            "balsa_transactions_timed_out",
+            "Transactions that this node aborted because they timed out",
+            counts.timed_out.get(),
+        );
     }
 
     fn durations(&mut self, name: &str, help: &str, durations: &Durations) {
@@ -267,20 +293,28 @@ impl Table {
             ("node", figures.node.to_string()),
             ("cluster", figures.cluster.map(|cluster| cluster.to_string()).unwrap_or_default()),
         ];
-        self.0.register("balsa_build", "Version, feature level, node id and cluster id", Info::new(labels));
+        self.0.register(
+            "balsa_build",
+            "Always 1, labelled with the version, the cluster's feature level, the node id and the cluster id",
+            Info::new(labels),
+        );
         self.gauge(
             "balsa_catalog_has_leader",
             "Whether the cluster metadata has a leader that this node can reach",
             figures.catalog_led,
         );
-        let help = "Size of consumer groups and their committed offsets; 0 without a local replica";
+        let help = "Size of consumer groups, committed offsets and transactional ids; 0 without a local replica";
         self.gauge("balsa_consumers_bytes", help, figures.consumers_bytes);
         self.gauge(
             "balsa_keys_bytes",
             "Size of keys, leases and history; 0 without a local replica",
             figures.keys.bytes,
         );
-        self.gauge("balsa_keys_live_bytes", "Size of keys and leases without history", figures.keys.live_bytes);
+        self.gauge(
+            "balsa_keys_live_bytes",
+            "Size of keys and leases without their history, which is compacted automatically",
+            figures.keys.live_bytes,
+        );
         self.gauge("balsa_keys_limit_bytes", "Quota of the keys; 0 without a local replica", figures.keys.limit_bytes);
         if let Some(age) = figures.backup_age {
             let help = "Time since the last completed backup started; infinite if there has been none";
@@ -288,19 +322,31 @@ impl Table {
         }
         let Some(DriverStatus { disk, healing, differing, doubts, agreed, .. }) = &figures.status else { return };
         self.gauge("balsa_disk_free_bytes", "Free space on the node's disk", disk.free_bytes);
-        self.gauge("balsa_disk_reserve_bytes", "Free space below which the disk counts as full", disk.reserve_bytes);
+        self.gauge(
+            "balsa_disk_reserve_bytes",
+            "Free space below which the disk counts as full: the setting reserve_bytes",
+            disk.reserve_bytes,
+        );
         self.gauge("balsa_disk_full", "Whether the node's disk counts as full", disk.reserve_reached);
-        self.gauge("balsa_damaged_segments", "Damaged segments that are not repaired yet", healing.damaged);
+        self.gauge(
+            "balsa_damaged_segments",
+            "Damaged segments that await repair; if this stays above 0, no reachable node has the records",
+            healing.damaged,
+        );
         self.counter(
             "balsa_mended_segments",
-            "Damaged segments that were repaired from other replicas",
+            "Damaged segments that were repaired from other replicas; if this keeps rising, replace the disk",
             healing.repaired,
         );
         let help = "Bytes of segments read in the background to find damage";
         self.counter("balsa_scrubbed_bytes", help, healing.scrubbed_bytes);
         let help = "Replicas that diverged, counted until their quarantined files are deleted";
         self.gauge("balsa_differing_replicas", help, (differing.len() + doubts.len()) as u64);
-        self.counter("balsa_equal_states", "State comparisons in which a local replica matched a majority", *agreed);
+        self.counter(
+            "balsa_equal_states",
+            "State comparisons in which a local replica matched a majority; does not rise on an idle cluster",
+            *agreed,
+        );
     }
 
     fn partitions(&mut self, figures: &PartitionFigures) {
@@ -326,7 +372,7 @@ impl Table {
         self.gauge("balsa_partitions_led", "Partitions that this node leads", figures.led);
         let help = "Producer sessions in the partitions that this node leads";
         self.gauge("balsa_producer_sessions", help, figures.sessions);
-        let help = "Age of the oldest transaction that holds back readers of a partition that this node leads";
+        let help = "Age of the oldest transaction that holds back readers of a partition that this node leads, or 0";
         let age = ConstGauge::new(figures.oldest_transaction_ms as f64 / 1e3);
         self.0.register("balsa_oldest_transaction_age_seconds", help, age);
     }
@@ -360,26 +406,32 @@ impl Table {
         let labels = |group: &str, topic: &str| vec![("group", group.to_owned()), ("topic", topic.to_owned())];
         let named = figures.lags.iter().map(|lag| (labels(&lag.group, &lag.topic), lag.records));
         let others = figures.other_lags.map(|records| (labels(OTHERS, OTHERS), records));
-        let help = "A consumer group's lag in a topic, reported by the group coordinator";
+        let help = "The lag of a consumer group or share group in a topic, reported by the group coordinator";
         self.gauges("balsa_consumer_lag_records", help, named.chain(others));
         let named = figures.lags.iter().filter_map(|lag| Some((labels(&lag.group, &lag.topic), lag.queue?)));
         let queues = named.chain(figures.other_lags.map(|_| (labels(OTHERS, OTHERS), figures.other_queues)));
-        let help = "Records that a share group's workers hold, reported by the group coordinator";
+        let help = "The part of a share group's lag that its workers hold, reported by the group coordinator";
         self.gauges("balsa_queue_locked_records", help, queues.clone().map(|(labels, queue)| (labels, queue.locked)));
-        let help = "Failed records that are still in their queues, reported by the group coordinator";
+        let help = "The part of a share group's lag that has failed and waits for a requeue or a dead letter, \
+                    reported by the group coordinator";
         self.gauges("balsa_queue_failed_records", help, queues.map(|(labels, queue)| (labels, queue.failed)));
         let unaccepted = figures.unaccepted.iter().flat_map(|lag| {
             let labels = |cause: &str| [labels(&lag.group, &lag.topic), vec![("cause", cause.to_owned())]].concat();
             Unaccepted::CAUSES.map(labels).into_iter().zip(lag.unaccepted.counts())
         });
-        let help = "Records that left a share group's queues without being accepted, reported by the group coordinator";
+        let help = "Records that left a share group's queues without being accepted, reported by the group \
+                    coordinator; absent while a partition is unreachable";
         self.counters("balsa_queue_unaccepted_records", help, unaccepted);
     }
 
     fn key_requests(&mut self, keys: &KeyRequests) {
         let operations = KeyOperation::NAMES.into_iter().map(|name| vec![("operation", name.to_owned())]);
         let requests = operations.zip(keys.requests.iter().map(metrics::Counter::get));
-        self.counters("balsa_key_requests", "Key and lease requests served here, including failed ones", requests);
+        self.counters(
+            "balsa_key_requests",
+            "The read, write and lease requests for keys that this node served, including failed ones but not watches",
+            requests,
+        );
         self.failures("balsa_key_failures", "Key and lease requests that failed", &keys.failures);
         self.durations("balsa_key_duration_seconds", "Latency of successful key and lease requests", &keys.durations);
     }
@@ -392,8 +444,16 @@ impl Table {
                 skews.get_or_create(&of_peer(*node)).set(*ms as f64 / 1e3);
             }
         }
-        self.0.register("balsa_peer_round_trip_seconds", "Round-trip time of a ping to the peer", round_trips);
-        self.0.register("balsa_peer_clock_skew_seconds", "The peer's clock minus this node's clock", skews);
+        self.0.register(
+            "balsa_peer_round_trip_seconds",
+            "Round-trip time of the fastest of three pings during the scrape, at most 0.5; absent if disconnected",
+            round_trips,
+        );
+        self.0.register(
+            "balsa_peer_clock_skew_seconds",
+            "The peer's clock minus this node's clock; absent if disconnected",
+            skews,
+        );
     }
 
     fn peers(&mut self, figures: &Figures) {
@@ -403,9 +463,17 @@ impl Table {
         let (health, me) = (&figures.health, figures.node);
         let bad = each()
             .map(|peer| (peer.node, health.bad_links.contains_key(&(me.min(peer.node), me.max(peer.node))).into()));
-        self.peer_gauge("balsa_peer_link_bad", "Whether leaders avoid the link to this running peer", bad);
+        self.peer_gauge(
+            "balsa_peer_link_bad",
+            "Whether the link to this running peer is cut or slow, so that leaders avoid it",
+            bad,
+        );
         let demoted = health.demotions(me).map(|(cause, is_it)| (vec![("cause", cause.to_owned())], u64::from(is_it)));
-        self.gauges("balsa_demoted", "Whether leaders avoid this node", demoted.into_iter());
+        self.gauges(
+            "balsa_demoted",
+            "Whether leaders avoid this node, by cause: operator, disk, cpu or network",
+            demoted.into_iter(),
+        );
         let queued = each().map(|peer| (peer.node, peer.queued_bytes as u64));
         self.peer_gauge("balsa_peer_queued_bytes", "Bytes of messages queued for the peer", queued);
         let dropped = each().map(|peer| (of_peer(peer.node), peer.dropped_messages));

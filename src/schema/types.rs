@@ -3,15 +3,17 @@
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// A schema. A larger one is refused.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
-/// Direct and indirect references together.
+/// The references of a schema, including indirect ones. A schema with more is refused.
 pub const REFERENCES_MAX: usize = 256;
+/// All schemas that one schema refers to. A schema that refers to more is refused.
 pub const REFERENCED_BYTES_MAX: usize = 4 << 20;
-/// Nested brackets in a schema other than Avro's, and nested values in a record.
+/// Levels of nested values in a record, or of brackets in a schema other than Avro's. Deeper input is refused.
 pub const NESTING_MAX: usize = 64;
-/// A record as JSON.
+/// A decoded key or value as JSON, but less in HTTP streams and the web console. A larger one is not decoded.
 pub const DECODED_BYTES_MAX: usize = 64 << 20;
-/// A compatibility check stops after this many.
+/// Problems that a compatibility check reports. The check then stops.
 pub const VIOLATIONS_MAX: usize = 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]

@@ -37,6 +37,7 @@ mod queues;
 mod quotas;
 mod records;
 mod recovery;
+mod reference;
 mod rights;
 mod ring;
 mod schemas;

@@ -4,7 +4,6 @@
 mod batch;
 mod cost;
 mod journal_crash;
-mod limits;
 mod reference;
 mod scenarios;
 #[path = "../support/seeds.rs"]

@@ -1,6 +1,9 @@
 //! The table of problem kinds: name, severity, visibility, text and advice.
 //!
 //! Programs depend on the names. Texts and advice may change.
+//!
+//! `docs/reference/problems.md` is generated from this table. The comment of a kind tells users what it means, and which
+//! section of the manual helps.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
@@ -65,10 +68,10 @@ const LOST: &str =
     "No running node has a copy to repair from. Start the nodes that are down; `balsa verify` compares replicas.";
 
 macro_rules! kinds {
-    ($($kind:ident = $name:literal, $base:expr => { $($field:ident: $value:expr,)* })*) => {
+    ($($(#[$doc:meta])* $kind:ident = $name:literal, $base:expr => { $($field:ident: $value:expr,)* })*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum ProblemKind {
-            $($kind,)*
+            $($(#[$doc])* $kind,)*
         }
 
         impl ProblemKind {
@@ -85,336 +88,451 @@ macro_rules! kinds {
 }
 
 kinds! {
+    /// The responding node cannot tell whether the other nodes are down or it is cut off itself. What it shows is old,
+    /// and the other problems that it reports may be its own. See docs/troubleshooting.md#a-lost-node.
     NodeInMinority = "node_in_minority", CRITICAL.public() => {
         text: "node {node} reaches no majority, and may be the one that is cut off; its figures are at least {age} old",
         advice: ASK_ANOTHER_NODE,
     }
+    /// A node is down, or the responding node cannot reach it. See docs/troubleshooting.md#a-lost-node.
     NodeUnreachable = "node_unreachable", WARNING.public() => {
         text: "node {node} is unreachable from node {peer}",
         doubtful_text: Some("node {node} is unreachable from node {peer}"),
         advice: "Check its log and start it; it catches up automatically. If its disk is lost, run `balsa node \
                  replace`.",
     }
+    /// The free space on a node's disk has fallen below its reserve. See docs/troubleshooting.md#a-full-disk.
     DiskFull = "disk_full", CRITICAL.public() => {
         text: "the disk of node {node} is full (free space is below the reserve); free some space or delete topics",
         advice: "`balsa topic trim` and `balsa topic delete` work on a full disk. Appends resume automatically.",
     }
+    /// A node's disk has stopped completing writes. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     DiskHangs = "disk_hangs", WARNING.public() => {
         text: "the disk of node {node} hangs; other nodes lead where they can",
         advice: DEGRADED,
     }
+    /// A node's disk takes long to sync. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     DiskSlow = "disk_slow", NOTE.public() => {
         text: "disk syncs take {count} ms on node {node}; its leaders move only if a majority stays much faster",
     }
+    /// A node is so slow that the cluster has moved its leaders to other nodes. See
+    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     NodeSlow = "node_slow", WARNING => {
         text: "node {node} is slow: {detail}; it is demoted, so other nodes lead where they can",
         advice: DEGRADED,
     }
+    /// A node that was slow is healthy again, but does not have its leaders back yet. See
+    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     NodeRecovering = "node_recovering", NOTE.public() => {
         text: "node {node} was slow; its leaders return if it stays healthy",
     }
+    /// An operator has asked that a node lead no partitions. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     NodeDemoted = "node_demoted", NOTE.public() => {
         text: "node {node} is demoted, and leads only where no other node can; end that with `balsa node demote \
                {node} --undo`",
     }
+    /// Two running nodes cannot reach each other. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     LinkCut = "link_cut", WARNING.public() => {
         text: "the link between nodes {node} and {peer} is cut; both are running, and other nodes lead where they can",
         advice: DEGRADED,
     }
+    /// Two running nodes cannot reach each other, and no third node reaches both. See
+    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     NodesSeparated = "nodes_separated", CRITICAL.public() => {
         text: "the link between nodes {node} and {peer} is cut, and no node reaches both; requests through one fail \
                where the other leads",
         advice: DEGRADED,
     }
+    /// The network between two nodes loses or delays packets. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     LinkSlow = "link_slow", WARNING.public() => {
         text: "the link between nodes {node} and {peer} loses or delays packets; other nodes lead where they can",
         advice: DEGRADED,
     }
+    /// A bad link between two nodes works again, but their leaders have not returned yet. See
+    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     LinkRecovering = "link_recovering", NOTE.public() => {
         text: "the link between nodes {node} and {peer} was bad; their leaders return if it stays healthy",
     }
+    /// Other machines can connect to the cluster, and access control is off. See docs/security.md.
     PermissionsOff = "permissions_off", NOTE.local() => {
         text: "permissions are off, but nodes listen beyond loopback: every client that they serve has full access; \
                see docs/security.md",
     }
+    /// Only some nodes have a named listener. See docs/reference/configuration.md#named-listeners.
     ListenerMissing = "listener_missing", WARNING => {
         text: "the listener {detail} is missing on these nodes, so its Kafka clients cannot use what they lead: {nodes}",
         advice: "Add the [listeners.NAME] section to their configuration, and restart them.",
     }
+    /// Nothing answers at an address that a node advertises to clients. See
+    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     ClientPortClosed = "client_port_closed", WARNING.public() => {
         text: "no node can connect to a client address of node {node}; it leads only where no other node can",
         advice: "Check its firewall, and the address that it advertises.",
     }
+    /// The cluster that this one was restored from still answers at an address that a node advertises. See
+    /// docs/backup.md.
     AddressTaken = "address_taken", CRITICAL => {
         text: "another cluster answers at {detail}, which a node advertises, so clients are not sent there",
         advice: "Stop the old nodes, or advertise other addresses. For a drill, restore without --config.",
     }
+    /// Two nodes advertise the same address for a named listener. See docs/reference/configuration.md#named-listeners.
     ListenerShared = "listener_shared", NOTE.local() => {
         text: "node {node} and another advertise the same address for the listener {detail}, so its Kafka clients cannot \
                find the leaders; they need another `advertise`, or `one_address`",
     }
+    /// A node's certificate expires soon. See docs/tls.md#changing-certificates.
     CertificateExpiring = "certificate_expiring", NOTE.local() => {
         text: "the certificate of node {node} expires in {age}; see docs/tls.md#changing-certificates",
     }
+    /// The cluster was stopped for an upgrade, and waits until the named nodes have started with this release or are
+    /// declared lost. See docs/upgrade.md#after-a-full-stop.
     UpgradeIncomplete = "upgrade_incomplete", CRITICAL.public() => {
         text: "the cluster's data is from an older release, and is served once these nodes have started with this one: {nodes}",
         advice: "Start them with this release. If a node is gone for good, run `balsa node replace N`. See docs/upgrade.md.",
     }
+    /// The cluster metadata has no leader. Partitions that have a leader still serve. See
+    /// docs/troubleshooting.md#a-lost-node.
     MetadataLeaderless = "metadata_leaderless", CRITICAL.public() => {
         text: "the cluster metadata has no leader: topics cannot be created or changed",
         advice: "If this lasts more than a few seconds, start the nodes that are down. Appends and reads do not \
                  depend on it.",
         doubtful_text: Some("the cluster metadata has no leader that this node reaches"),
     }
+    /// Some partitions have no leader. A new partition has 10 s for its first election before it counts. See
+    /// docs/troubleshooting.md#a-lost-node.
     PartitionsLeaderless = "partitions_leaderless", CRITICAL => {
         text: "{count} of {total} partitions have no leader",
         advice: "An election takes a second or two. If this lasts, they have no majority: start the nodes that are \
                  down.",
         doubtful_text: Some("{count} of {total} partitions have no leader that this node reaches"),
     }
+    /// Some partitions have a replica on a node that is down. See docs/troubleshooting.md#a-lost-node.
     UnderReplicated = "under_replicated", WARNING => {
         text: "{count} of {total} partitions have a replica that is down",
         advice: "Another failure may make them unavailable. Do not stop another node.",
         doubtful_text: Some("{count} of {total} partitions have a replica that this node cannot reach"),
     }
+    /// Too few replicas of a partition are running to elect a leader. See
+    /// docs/backup.md#a-partition-without-a-majority.
     NoMajority = "no_majority", CRITICAL => {
         text: "{log} has no majority without its replicas on nodes {nodes}: start these nodes with their data \
                directories; if the data is lost, `balsa partition recover {log}` recovers from the remaining \
                replicas",
         doubtful_text: Some("{log} has no majority without nodes {nodes}, which this node cannot reach"),
     }
+    /// New replicas are copying the logs of partitions that move to other nodes. See docs/reference/placement.md#moves.
     PartitionsMoving = "partitions_moving", WARNING => {
         text: "{count} of {total} partitions are being reassigned",
         advice: MOVING,
     }
+    /// An operator has limited the rate at which new replicas copy their logs. See docs/reference/placement.md#moves.
     CopiesThrottled = "copies_throttled", NOTE => {
         text: "each node copies at most {bytes} bytes per second to new replicas; `balsa partition throttle` changes that",
     }
+    /// New replicas are copying the cluster metadata. See docs/reference/placement.md#moves.
     MetadataMoving = "metadata_moving", WARNING => {
         text: "the replicas of the cluster metadata are being reassigned",
         advice: MOVING,
     }
+    /// A move waits for a node that cannot be reached. See docs/reference/placement.md#moves.
     MoveTargetUnreachable = "move_target_unreachable", WARNING => {
         text: "the reassignment of {log} waits for node {node}, which is unreachable",
         advice: MOVE_BLOCKED,
         doubtful_text: Some("the reassignment of {log} needs node {node}, which this node cannot reach"),
     }
+    /// A move waits for a node that was declared lost. See docs/reference/placement.md#moves.
     MoveTargetLost = "move_target_lost", WARNING => {
         text: "the reassignment of {log} waits for node {node}, which was declared lost",
         advice: MOVE_BLOCKED,
     }
+    /// A move waits for a node whose disk is full. See docs/reference/placement.md#moves.
     MoveTargetFull = "move_target_full", WARNING => {
         text: "the reassignment of {log} waits for node {node}, whose disk is full",
         advice: MOVE_BLOCKED,
     }
+    /// The cluster has too few available nodes for a partition's replication factor. See docs/nodes.md.
     NoNodeForReplica = "no_node_for_replica", WARNING => {
         text: "{log} needs another replica, but no other node is available: start or add a node, or lower the \
                replication factor with `balsa topic alter {topic} --replication N`",
     }
+    /// No node has the disk space for a replica that a partition needs. See docs/nodes.md.
     NoSpaceForReplica = "no_space_for_replica", WARNING => {
         text: "{log} needs another replica, but no other node has {bytes} bytes of disk space for it",
         advice: "Free disk space on another node, or add a node.",
     }
+    /// The loss of one zone would leave partitions or the cluster metadata without a majority. See
+    /// docs/zones.md#checking-the-spread.
     DependsOnZone = "depends_on_zone", WARNING => {
         text: "{detail} would not survive the loss of zone {zone}",
         advice: "The cluster spreads replicas by itself. If this lasts, add nodes in other zones, or use 3 or 5 \
                  replicas. See docs/zones.md#checking-the-spread.",
     }
+    /// The cluster uses zones, but has too few to survive the loss of one. See docs/zones.md#checking-the-spread.
     TooFewZones = "too_few_zones", WARNING => {
         text: "surviving the loss of a zone takes three zones, but replicas can be placed only in {detail}",
         advice: "Add nodes in another zone. A cluster that is meant to run in one zone should set none.",
     }
+    /// Only some nodes have a zone, so the cluster may not survive the loss of one. See
+    /// docs/zones.md#checking-the-spread.
     NodesWithoutZone = "nodes_without_zone", WARNING => {
         text: "the cluster uses zones, but these nodes have none: {nodes}",
         advice: "Set `zone` in their configuration files, and restart them one at a time.",
     }
+    /// A node's certificate files must be replaced before its next restart. See docs/tls.md#changing-certificates.
     CertificateUnusable = "certificate_unusable", WARNING => {
         text: "node {node} needs new certificate files before it is restarted: {detail}",
     }
+    /// A node cannot fetch the signing keys of an identity provider, and keeps using the last ones. Check the provider,
+    /// and the node's route to it. See docs/reference/identity-providers.md#keys.
     IssuerUnavailable = "issuer_unavailable", WARNING.local() => {
         text: "node {node} cannot update the keys of issuer {detail}",
         advice: "Check the identity provider. Local users and tokens with known keys keep working.",
     }
+    /// A node's replicas are still copying log entries that they have missed. See docs/troubleshooting.md#a-lost-node.
     CatchingUp = "catching_up", WARNING.local() => {
         text: "node {node} is catching up on {count} of the Raft groups that node {peer} leads",
         advice: "Do not stop another node until it has caught up.",
     }
+    /// A file with records is damaged, and no running node can repair it. The reported range covers the whole file,
+    /// most of which may be intact. See docs/troubleshooting.md#damage.
     RecordsLost = "records_lost", CRITICAL.local() => {
         text: "node {node} has lost records of {log} between offsets {start} and {end}: {detail}",
         advice: LOST,
         lists_all_partitions: true,
     }
+    /// A file of the cluster metadata is damaged, and no running node can repair it. See
+    /// docs/troubleshooting.md#damage.
     MetadataEntriesLost = "metadata_entries_lost", CRITICAL.local() => {
         text: "node {node} has lost log entries of the cluster metadata: {detail}",
         advice: LOST,
     }
+    /// A node cannot open a damaged replica. The node's other replicas still serve. See docs/troubleshooting.md#damage.
     ReplicaDamaged = "replica_damaged", WARNING.local() => {
         text: "node {node} cannot open its replica of {log} ({detail}); it is rebuilt if the other replicas are a \
                majority",
     }
+    /// A node cannot open a damaged replica, and cannot rebuild it by itself. The node's other replicas still serve.
+    /// See docs/troubleshooting.md#damage.
     ReplicaNeedsRecovery = "replica_needs_recovery", WARNING.local() => {
         text: "node {node} cannot open its replica of {log} ({detail}); put its files back and restart the node, or \
                run `balsa partition recover {log}`",
     }
+    /// A node has started from an older copy of its data directory. See
+    /// docs/troubleshooting.md#an-older-copy-of-a-directory.
     NodeRolledBack = "node_rolled_back", CRITICAL.public().local() => {
         text: "node {node} is missing data that it acknowledged: its data directory is an older copy or a \
                duplicate; it is rebuilt from the other nodes, and its log shows whether that is blocked",
     }
+    /// A node has started from an older copy of its data directory, and too few other nodes remain to rebuild it. See
+    /// docs/troubleshooting.md#an-older-copy-of-a-directory.
     MajorityRolledBack = "majority_rolled_back", CRITICAL.public().local() => {
         text: "node {node} is missing data that it acknowledged: its data directory is an older copy or a \
                duplicate; the other nodes are not a majority, so put the newest directories back, or stop all nodes \
                and run `balsa recover`",
     }
+    /// Replicas have committed different entries after a node started from an older copy of its data directory. This
+    /// needs a recovery. See docs/reference/failures.md#an-undetected-older-copy.
     LogForked = "log_forked", CRITICAL.local() => {
         text: "{log} has forked: node {node} has committed entries that its leader, node {peer}, lacks",
         advice: "Keep the data directories of all nodes, and see \
                  docs/troubleshooting.md#an-older-copy-of-a-directory.",
     }
+    /// One replica has computed another state from the log than the majority has. See
+    /// docs/troubleshooting.md#states-that-differ.
     ReplicaDiverged = "replica_diverged", WARNING.local() => {
         text: "node {node} took its replica of {log} offline: its state diverged from the majority's at log index \
                {index}",
         advice: "The replica is rebuilt. Do not stop another node until then, and test that machine's memory.",
         lists_all_partitions: true,
     }
+    /// Two replicas have computed different states from the log, and it is unknown which is right. See
+    /// docs/troubleshooting.md#states-that-differ.
     StateMismatch = "state_mismatch", CRITICAL.local() => {
         text: "the state of {log} differs between nodes {node} and {peer}, and no third replica can break the tie",
         advice: "Start the nodes that are down. If that does not resolve it, stop the node that you do not trust.",
         lists_all_partitions: true,
     }
+    /// The replicas have computed different states from the log, and none of these has a majority. See
+    /// docs/troubleshooting.md#states-that-differ.
     NoAgreedState = "no_agreed_state", CRITICAL.local() => {
         text: "{log} is offline on node {node}: no majority of replicas agrees on the state at log index {index} \
                ({detail})",
         advice: "Restart the nodes that host it, one at a time. Each rebuilds its state from the log.",
         lists_all_partitions: true,
     }
+    /// A node has kept the files of a diverged replica for analysis. See docs/troubleshooting.md#states-that-differ.
     FilesQuarantined = "files_quarantined", NOTE.local() => {
         text: "node {node} has quarantined a replica of {log} whose state diverged at log index {index}; please \
                report this, then empty `evidence/` in its data directory",
         lists_all_partitions: true,
     }
+    /// Consumer groups and their offsets are near their size limit. Delete groups, or commit shorter metadata. See
+    /// docs/reference/limits.md#groups-of-consumers.
     ConsumerGroupsNearlyFull = "consumer_groups_nearly_full", WARNING.local() => {
         text: "consumer group storage is nearly full, and new groups will be rejected; free space with `balsa \
                consumers delete`",
     }
+    /// The etcd keys are near their quota. See docs/keys.md#quota.
     KeysNearlyFull = "keys_nearly_full", WARNING.local() => {
         text: "the keys use over 90% of their quota, at which puts fail; delete keys, or raise it with `balsa kv \
                quota`",
     }
+    /// A compaction pass cannot continue. See docs/troubleshooting.md#compaction-is-stuck.
     CompactionStuck = "compaction_stuck", WARNING.local() => {
         text: "compaction of {log} is stuck on node {node}: {detail}",
         advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",
     }
+    /// A record from before the topic had its index is not in the partition of its key. Name the producers'
+    /// partitioner, or copy the topic. See docs/reference/records-by-key.md#adding-an-index.
     IndexUnusable = "index_unusable", WARNING => {
         text: "the key index of {log} answers no lookups: {detail}",
         advice: "Name the producers' partitioner with `balsa topic alter --index`, or remove the index with --no-index.",
         lists_all_partitions: true,
     }
+    /// A node is rebuilding a key index, or cannot write the files of the index. See docs/records-by-key.md.
     IndexBehind = "index_behind", WARNING.local() => {
         text: "the key index of {log} does not keep up on node {node}: {detail}",
         advice: "Lookups fail on that node meanwhile. Wait for a rebuild to end, or check its disk and the archive.",
     }
+    /// A node may soon have too little disk space for a compaction pass. See
+    /// docs/troubleshooting.md#compaction-is-stuck.
     CompactionShortOfSpace = "compaction_short_of_space", WARNING.local() => {
         text: "compaction of {log} may soon lack disk space: {detail}",
         advice: "Free disk space now. See docs/troubleshooting.md#compaction-is-stuck.",
     }
+    /// Work queues contain failed jobs, which wait until you requeue or discard them. See docs/queues.md#failed-jobs.
     JobsFailed = "jobs_failed", WARNING => {
         text: "these share groups have failed jobs: {detail}; `balsa consumers requeue GROUP` runs them again",
         advice: "Requeue or discard them before retention deletes their records. See docs/queues.md#failed-jobs.",
     }
+    /// A work queue is so full of failed jobs that it delivers no more. See docs/queues.md#failed-jobs.
     QueueStopped = "queue_stopped", CRITICAL.local() => {
         text: "share group {detail} gets no more jobs from {log}, because its queue is full of failed ones",
         advice: "Run `balsa consumers requeue GROUP`. See docs/queues.md#failed-jobs.",
     }
+    /// A consumer group has missed records. Reset or delete the group, and keep records longer. See
+    /// docs/consumer-groups.md#added-partitions-and-deleted-records.
     OffsetsTrimmed = "offsets_trimmed", NOTE => {
         text: "records were deleted before these consumer groups read them: {detail}; `balsa consumers reset` says where \
                a group resumes",
     }
+    /// Failed jobs cannot be written to their dead-letter topic. See docs/queues.md#dead-letters.
     DeadLettersStuck = "dead_letters_stuck", WARNING.local() => {
         text: "node {node} cannot write the dead letters of {log}: {detail}",
         advice: "The failed records wait, and many of them stop the queue. See docs/queues.md#dead-letters.",
     }
+    /// No user is known with whose permissions a queue could write its dead letters. See docs/queues.md#permissions.
     DeadLettersWithoutAuthor = "dead_letters_without_author", WARNING => {
         text: "the dead letters of these share groups are held, because they were set up without a login: {detail}",
         advice: "Set them again with `balsa consumers alter GROUP --dead-letters TOPIC`. See docs/queues.md#permissions.",
     }
+    /// A Protobuf schema is stored with its nested messages numbered differently from how Java clients number them. See
+    /// docs/schemas/protobuf.md#message-indexes.
     SchemaIndexesDiffer = "schema_indexes_differ", NOTE => {
         text: "Java consumers may read a nested Protobuf message as another one, in these schemas from 0.4.0: {detail}",
         advice: "Run `balsa schema delete SUBJECT VERSION`, and register the schema again. See docs/schemas/protobuf.md#message-indexes.",
     }
+    /// The locks and acknowledgements of a work queue take far more space in a partition than its records. See
+    /// docs/queues.md#retention.
     QueueBookkeepingLarge = "queue_bookkeeping_large", WARNING.local() => {
         text: "locks and acknowledgements take {bytes} bytes in {log}, beyond its size limit and far more than its records",
         advice: "Trim the finished records, or set a retention by age. See docs/queues.md#retention.",
     }
+    /// An open transaction holds back the readers of committed records. See
+    /// docs/troubleshooting.md#a-transaction-holds-back-readers.
     TransactionOpen = "transaction_open", NOTE.local() => {
         text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; see `balsa \
                transaction list`",
     }
+    /// A transaction has held back the readers of committed records for a long time. See
+    /// docs/troubleshooting.md#a-transaction-holds-back-readers.
     TransactionStuck = "transaction_stuck", WARNING.local() => {
         text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; restart its \
                producer, or discard its records with `balsa transaction abort`",
     }
+    /// Some topics are copies that a mirror writes, so clients cannot append to them. See docs/mirror.md.
     TopicsMirrored = "topics_mirrored", NOTE => {
         text: "these topics are mirrored, and read-only: {detail}; see `balsa mirror status`",
     }
+    /// The source of a mirror has things that this cluster would lack after a promotion. See
+    /// docs/troubleshooting.md#a-mirror-lags.
     MirrorIncomplete = "mirror_incomplete", WARNING => {
         text: "a promotion would be incomplete: {detail}",
         advice: "Run `balsa mirror status`, and see docs/mirror.md#the-report.",
     }
+    /// A mirrored partition has not been up to date for some time. See docs/troubleshooting.md#a-mirror-lags.
     MirrorLagging = "mirror_lagging", WARNING.local() => {
         text: "the mirror of {log} lags by {age}; see `balsa mirror status`",
         advice: "Check that `balsa mirror run` is running and reaches the source.",
     }
+    /// A mirror cannot continue to copy a partition. See docs/troubleshooting.md#a-mirror-lags.
     MirrorStopped = "mirror_stopped", WARNING.local() => {
         text: "the mirror of {log} has stopped: {detail}",
         advice: "See docs/mirror.md#when-a-mirror-stops.",
     }
+    /// A node cannot write to the archive, so records accumulate on the local disks. See
+    /// docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveFailing = "archive_failing", WARNING.local() => {
         text: "node {node} cannot upload or delete objects of {log}, of which {bytes} bytes are pending: {detail}",
         advice: "Fix the cause before the disks are full. See docs/archive.md#when-the-store-fails.",
     }
+    /// Uploads to the archive have not caught up for some time. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveLagging = "archive_lagging", WARNING.local() => {
         text: "the uploads of {log} have lagged for {age}, and {bytes} bytes wait on the local disks",
         advice: "This is normal after a large topic opts in. Check that PENDING falls in `balsa archive status`.",
     }
+    /// A node cannot read from the archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveUnreachable = "archive_unreachable", WARNING.local() => {
         text: "node {node} cannot read archived records: {detail}",
         advice: "Their readers wait. See docs/archive.md#when-the-store-fails.",
     }
+    /// An archived object is missing or has changed. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveDamaged = "archive_damaged", WARNING.local() => {
         text: "the archive of {log} is unreadable from offset {start}: {detail}",
         advice: "Run `balsa verify --archive`. See docs/archive.md#damage.",
     }
+    /// The objects of a deleted topic are still in the archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveCleanupFailing = "archive_cleanup_failing", NOTE.local() => {
         text: "node {node} cannot delete the archived objects of a deleted topic: {detail}",
     }
+    /// The archive has objects from before a recovery that the partition no longer lists. See
+    /// docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveUnreleased = "archive_unreleased", NOTE.local() => {
         text: "objects of {log} from before a recovery are not listed ({count}), and may contain lost records; see \
                `balsa archive release --help`",
     }
+    /// The cluster was restored without its archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveAbsent = "archive_absent", NOTE => {
         text: "this restored cluster has no archive, so local retention does not apply; see `balsa archive enable --help`",
     }
+    /// A resource that a node's clients share has run out, so they wait long, fail or are disconnected. See
+    /// docs/troubleshooting.md#overload.
     ResourceExhausted = "resource_exhausted", WARNING.local() => {
         text: "node {node} has run out of {detail}",
         advice: OVERLOAD,
     }
+    /// A node is short of a resource that its clients share. See docs/troubleshooting.md#overload.
     ResourceScarce = "resource_scarce", NOTE.local() => {
         text: "node {node} is short of {detail}",
         advice: OVERLOAD,
     }
+    /// Appends arrive faster than a node's write-ahead log or its followers can take them. See
+    /// docs/troubleshooting.md#overload.
     JournalBusy = "journal_busy", NOTE.local() => {
         text: "{detail} of appends wait on node {node} for its journal or its followers, above all for {log}",
         advice: OVERLOAD,
     }
+    /// A partition has reached its limit of idempotent Kafka producers. See docs/troubleshooting.md#overload.
     TooManyProducers = "too_many_producers", CRITICAL.local() => {
         text: "{log} has {count} recent producers, and refuses new ones; their owners, as seen by node {node}: {detail}",
         advice: "Make that application reuse its producer. An idle one is kept for an hour, to recognize its retries.",
     }
+    /// Leases take up much of the quota of the etcd keys. See docs/troubleshooting.md#overload.
     TooManyLeases = "too_many_leases", WARNING.local() => {
         text: "{count} leases take over half of the keys' quota; their owners, as seen by node {node}: {detail}",
         advice: "Make that application reuse or revoke its leases, or raise the quota with `balsa kv quota`.",
     }
-    // A kind that only a newer node knows.
+    /// A node of a newer release has reported a kind that the responding node does not know. Read the message.
     Other = "other", WARNING.local() => {
         text: "{detail}",
     }

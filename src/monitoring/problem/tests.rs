@@ -20,11 +20,3 @@ fn a_problem_that_every_user_may_see_has_neither_a_topic_nor_free_text() {
         assert!(!problem.to_string().contains("secret"), "{problem}");
     }
 }
-
-#[test]
-fn the_manual_lists_every_kind() {
-    let manual =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/troubleshooting.md")).unwrap();
-    let names = ProblemKind::ALL.iter().map(|kind| kind.definition().name);
-    assert_eq!(Vec::from_iter(names.filter(|name| !manual.contains(&format!("`{name}`")))), [""; 0]);
-}

@@ -13,8 +13,9 @@ use super::{Expression, FieldTerm, Filter, Part, Seen, Test};
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 use std::str::FromStr;
 
+/// The filter of an HTTP stream. A longer one fails with status 400.
 pub const FILTER_BYTES_MAX: usize = 4 << 10;
-/// Each NOT and each pair of parentheses counts too.
+/// Terms in a filter, where each `NOT` and each pair of parentheses counts too. More fail with status 400.
 pub const FILTER_TERMS_MAX: usize = 32;
 
 /// Longer operators come before their prefixes.

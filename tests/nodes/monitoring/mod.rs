@@ -1,5 +1,5 @@
 //! What a node tells monitoring over HTTP: numbers that move with what it does, whether it lives, whether it serves.
-//! Holds `docs/reference/metrics.md` against what is told, and the example alerts against both.
+//! Checks the example alerts against `docs/reference/metrics.md`, which is generated from a scrape.
 
 mod logs;
 mod topics;
@@ -11,12 +11,10 @@ use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, NewTopic};
 use balsa::common::limits::HTTP1_REQUEST_BYTES_MAX;
 use balsa::ids::{Offset, TimestampMs};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use tonic::Code;
-
-const OPEN_METRICS: &str = "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5";
 
 pub fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("file is readable")
@@ -31,64 +29,13 @@ pub fn names_a_section(text: &str) -> bool {
     headings.any(|text| text.to_lowercase().replace(' ', "-").replace('`', "") == anchor)
 }
 
-/// Name, type and labels of each metric.
-type Metrics = BTreeMap<String, (String, BTreeSet<String>)>;
-
-/// The rows of the page's table.
-fn documented() -> Metrics {
-    let page = read("docs/reference/metrics.md");
-    let quoted = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<BTreeSet<String>>();
-    let rows = page.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
-    let rows = rows.filter(|cells| cells.len() == 6);
-    let rows = rows
-        .flat_map(|cells| quoted(cells[1]).into_iter().map(move |name| (name, (cells[2].into(), quoted(cells[3])))));
-    rows.collect()
-}
-
-/// What a node tells, in the text format of Prometheus.
-fn told(text: &str) -> Metrics {
-    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let mut told: Metrics = types.map(|(name, kind)| (name.into(), (kind.into(), BTreeSet::new()))).collect();
-    for series in text.lines().filter(|line| !line.starts_with('#')) {
-        let Some((name, labels)) = series.split_once('{') else { continue };
-        let name = name.trim_end_matches("_bucket");
-        let labels = labels.split("=\"").map(|part| part.rsplit(['{', ',', '"']).next().unwrap_or_default());
-        let labels: Vec<&str> = labels.collect();
-        let labels = labels[..labels.len() - 1].iter().filter(|label| **label != "le").map(|label| (*label).into());
-        told.get_mut(name).expect("a type for each series").1.extend(labels);
-    }
-    told
-}
-
-#[tokio::test]
-async fn the_page_names_every_metric() {
-    let mut cluster = Cluster::laid_out("monitoring-names", 3);
-    for node in &mut cluster.nodes {
-        node.options = vec![format!("--zone=z{}", node.id)];
-        node.start();
-    }
-    cluster.wait_until_up().await;
-    cluster.client().create_topic("t", &NewTopic::default()).await.expect("a topic");
-    expect(&cluster.balsa(&["append", "t", "hello"]), 0, &[]);
-    expect(&cluster.balsa(&["consumers", "reset", "readers", "t", "--to", "earliest"]), 0, &[]);
-    let create = ["consumers", "reset", "workers", "t", "--to", "earliest", "--share-group"];
-    wait_for("a share group", || cluster.balsa(&create).status.success().then_some(()));
-    let coordinates = |address: &SocketAddr| get(*address, "/metrics").1.contains("group=\"readers\"");
-    let address = wait_for("the coordinator", || cluster.nodes.iter().map(|node| node.client).find(coordinates));
-    wait_for("a zone", || get(address, "/metrics").1.contains("{zone=").then_some(()));
-    let is_complete = |text: &String| text.contains("skew_seconds{") && text.contains("unaccepted_records_total{");
-    let text = wait_for("a ping and a queue", || Some(get(address, "/metrics").1).filter(is_complete));
-    assert_eq!(told(&text), documented(), "what a node tells, and what docs/reference/metrics.md says");
-    let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));
-    assert!(open.ends_with("# EOF\n") && open.contains("# TYPE balsa_build info\n"), "{open}");
-}
-
 #[test]
 fn alerts_are_about_metrics_that_there_are_and_point_to_sections_that_there_are() {
-    let (alerts, known) = (read("cluster/alerts.yml"), documented());
+    let (alerts, page) = (read("cluster/alerts.yml"), read("docs/reference/metrics.md"));
+    let is_known = |name: &str| page.contains(&format!("\n| `{}`", name.trim_end_matches("_bucket")));
     let words = alerts.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let named = words.filter(|word| word.starts_with("balsa_") || word.starts_with("process_"));
-    let unknown: Vec<&str> = named.filter(|name| !known.contains_key(name.trim_end_matches("_bucket"))).collect();
+    let unknown: Vec<&str> = named.filter(|name| !is_known(name)).collect();
     assert!(unknown.is_empty(), "{unknown:?}");
 
     let rules: Vec<&str> = alerts.split("- alert: ").skip(1).collect();

@@ -2,10 +2,13 @@
 //! `BALSA_REWRITE=1 cargo test --test pure reference::` rewrites them.
 
 mod commands;
+mod json;
+mod limits;
 mod markdown;
 #[path = "../../support/reference.rs"]
 mod page;
 mod permissions;
+mod problems;
 mod services;
 mod settings;
 

@@ -11,9 +11,13 @@ use balsa_state::catalog::{schema_id_at, SCHEMA_ID_GAP};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The size of all changes ever made. It bounds both the log and each node's memory.
+/// All changes ever made to the schema registry, each counted as its size plus 1 KiB, and 256 bytes per reference.
+/// Further schemas are refused, and deleting schemas frees no space.
+///
+/// It bounds both the log and each node's memory.
 pub const REGISTRY_BYTES_MAX: usize = 128 << 20;
-/// Lets a full registry still delete schemas and change settings.
+/// The reserve with which a full registry can still delete schemas and change settings. After that, these changes are
+/// refused too.
 pub const REGISTRY_RESERVE_BYTES: usize = 16 << 20;
 const COMMIT_BYTES_MAX: usize = 8 << 20;
 /// What a change, and each of its references, counts in addition to its JSON, for the indexes in memory.

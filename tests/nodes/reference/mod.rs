@@ -1,0 +1,6 @@
+//! Generates the parts of `docs/reference/` that need a running node. `BALSA_REWRITE=1` updates the pages.
+
+mod json;
+mod metrics;
+#[path = "../../support/reference.rs"]
+mod page;
