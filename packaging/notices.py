@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints THIRD-PARTY-NOTICES: the licences and copyright notices of everything in the static binary.
+"""Prints THIRD-PARTY-NOTICES: the licences and copyright notices of everything in the binary and the manual's site.
 
 The texts come from the crates' sources, the Rust toolchain, the C library's package and packaging/licences. A crate
 without a licence text is an error. Which licences are allowed is not decided here, but by cargo-deny with deny.toml.
@@ -206,10 +206,12 @@ def other_components() -> list[Component]:
         "Source: https://gcc.gnu.org",
     ]
     well_known = ["The definitions of google/protobuf, in prost-types and prost-reflect.", "Licence: BSD-3-Clause"]
+    site_texts = named_texts(TEXTS / "MPL-2.0.txt", TEXTS / "manual-scripts.txt")
     return [
         Component("GCC's runtime library (libgcc)", runtime),
         Component("Protocol Buffers", well_known, [("LICENSE", read(TEXTS / "protocol-buffers.txt"))]),
         Component("Protocol definitions", read(TEXTS / "interfaces.txt").splitlines(), [("Apache-2.0", read(APACHE))]),
+        Component("The manual's site", read(TEXTS / "manual.txt").splitlines(), site_texts),
     ]
 
 
@@ -219,9 +221,9 @@ def render(target: str, components: list[Component]) -> str:
     lines = [
         f"Third-party notices for Balsa on {target}",
         "",
-        "Balsa is licensed under Apache-2.0; see LICENSE. Its binary also contains the components below. Each refers",
-        "to its licences and notices by number, and those texts follow the list. Where a component offers a choice of",
-        "licences, all that it ships are reproduced.",
+        "Balsa is licensed under Apache-2.0; see LICENSE. Its binary and its manual also contain the components",
+        "below. Each refers to its licences and notices by number, and those texts follow the list. Where a component",
+        "offers a choice of licences, all that it ships are reproduced.",
     ]
     for component in components:
         lines += ["", f"== {component.title}", *component.lines]

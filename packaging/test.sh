@@ -82,7 +82,8 @@ grep -q 'Mozilla Public License' "$scratch/image/usr/share/doc/ca-certificates/c
 # One for each source of texts: glibc, Rust, a crate, its C code, its NOTICE, its comments, proto/ and packaging/licences.
 for text in 'GNU LESSER GENERAL PUBLIC LICENSE' 'Source package: glibc=' '== The Rust standard library' '== gimli, in the Rust' \
     'Tokio Contributors' 'Microsoft Corporation, Daan Leijen' 'The OpenSSL Project Authors' 'Apache Arrow Object Store' \
-    'PROVIDED BY DMITRY VYUKOV' 'TiKV Project Authors' 'Apache Kafka' 'Copyright (c) 2020 Kristijan Sedlak'; do
+    'PROVIDED BY DMITRY VYUKOV' 'TiKV Project Authors' 'Apache Kafka' 'Copyright (c) 2020 Kristijan Sedlak' \
+    'Mozilla Public License Version 2.0' 'Ivan Sagalaev'; do
     grep -qF "$text" "$notices" || fail "the notices lack: $text"
 done
 # Panic messages name the sources of most crates. An unoptimised program also has those that the tests' features add.
@@ -93,6 +94,16 @@ if [[ $profile != dev ]]; then
     done
 fi
 echo "packages: each has the licence and the notices of $(grep -c '^== ' "$notices") components"
+
+# The archive and the Debian package have the same site, and the program has the pages too.
+site=$scratch/share/doc/balsa/manual
+diff --recursive --brief "$site" "$scratch/deb/usr/share/doc/balsa/manual"
+for file in index.html tutorial.html 'searchindex*.js' rust/balsa/client/struct.Client.html \
+    fonts/OPEN-SANS-LICENSE.txt 'rust/static.files/COPYRIGHT*'; do
+    compgen -G "$site/$file" > /dev/null || fail "the manual lacks $file"
+done
+grep -qF 'href="rust/balsa/index.html"' "$site/index.html" || fail "the manual does not link to the library's documentation"
+"$program" manual tutorial | cmp - docs/tutorial.md
 
 # The program loads no NSS module; see parts/resolver.c. Code 5 means that no node was reached.
 echo 'void _exit(int); __attribute__((constructor)) void loaded(void) { _exit(99); }' |

@@ -43,6 +43,7 @@ jobs:
       - name: Install the tools
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
+          cargo install --locked mdbook@0.5.2 # the version in packaging/manual.sh
           sudo apt-get update
           # The archive has the source of only the latest libc6-dev.
           sudo apt-get install -y --no-install-recommends groff-base kcat libc6-dev python3-venv

@@ -15,6 +15,7 @@ complete fish fish/vendor_completions.d/balsa.fish
 install -D -m 644 cluster/balsa@.service "$tree/lib/systemd/system/balsa@.service"
 install -D -m 644 packaging/node1.toml "$tree/share/doc/balsa/node1.toml"
 install -m 644 LICENSE "$notices" "$tree/share/doc/balsa/"
+packaging/manual.sh "$tree/share/doc/balsa/manual"
 
 archive=$out/${tree##*/}.tar.gz
 pack 0 -C "$scratch" -c "${tree##*/}" | gzip -n "-$compression" > "$archive"
