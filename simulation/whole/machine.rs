@@ -263,6 +263,7 @@ impl Machine {
             sizes: self.options.sizes,
             level,
             loops: self.options.loops,
+            manual: None,
         };
         let (machine, config) = (self.clone(), self.state().config.clone());
         let log = super::log::logger(&self.stage, self.id);

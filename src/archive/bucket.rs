@@ -315,10 +315,14 @@ impl Bucket {
     fn error(&self, key: &str, extent: Extent, fault: Fault) -> SegmentsError {
         match fault {
             Fault::Store(error @ (StoreError::Failed(_) | StoreError::Frozen)) => unavailable(error),
-            Fault::Store(StoreError::Missing) => {
-                self.damaged(key, extent, "the archived object is missing or truncated; see docs/archive.md#damage")
+            Fault::Store(StoreError::Missing) => self.damaged(
+                key,
+                extent,
+                "the archived object is missing or truncated; see `balsa manual archive/damage`",
+            ),
+            Fault::Changed => {
+                self.damaged(key, extent, "the archived object has changed; see `balsa manual archive/damage`")
             }
-            Fault::Changed => self.damaged(key, extent, "the archived object has changed; see docs/archive.md#damage"),
         }
     }
 

@@ -195,7 +195,7 @@ async fn take(
     if !list.gaps.is_empty() {
         let gaps = String::from_iter(list.gaps.iter().map(|gap| format!("\n{gap}")));
         return Err(Failure::corruption(format!("the backup has everything else, but{gaps}"))
-            .advised("older backups were kept; see docs/archive.md#damage"));
+            .advised("older backups were kept; see `balsa manual archive/damage`"));
     }
     if let Some(keep) = keep {
         let thinned = thin_out((&client, &copier), (folder, &backup.cluster), keep).await;

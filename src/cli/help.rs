@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Cluster", &["status", "node", "partition", "leaders", "clients", "quota", "archive"]),
     ("Backup and recovery", &["backup", "restore", "mirror", "recover", "receipt", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights", "whoami"]),
-    ("Tools", &["schema", "sim", "bench", "machine", "completions"]),
+    ("Tools", &["schema", "sim", "bench", "machine", "manual", "completions"]),
 ];
 
 const GLOBAL_OPTIONS: &str = "Global options";

@@ -40,6 +40,7 @@ mod lock;
 mod locks;
 mod logs;
 mod machine;
+mod manual;
 mod moves;
 mod new_cluster;
 mod node;
@@ -143,6 +144,7 @@ enum CliCommand {
     #[command(visible_alias = "acl")]
     Rights(access::rights::RightsArgs),
     Whoami(access::whoami::WhoamiArgs),
+    Manual(manual::ManualArgs),
     Completions(completions::CompletionsArgs),
 }
 
@@ -264,6 +266,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Revoke(args) => access::grant::revoke(common, args).await,
         CliCommand::Rights(args) => access::rights::run(common, args).await,
         CliCommand::Whoami(_) => access::whoami::run(common).await,
+        CliCommand::Manual(args) => manual::run(&args),
         CliCommand::Completions(args) => completions::run(&args),
     }
 }

@@ -179,7 +179,7 @@ async fn serve(mut config: NodeConfig, threads: Threads, parent: Option<Parent>)
     let (logger, flush) = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
         warn!(logger, "the data directory is on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
-            "advice" => "choose a data_dir on a local disk; see docs/running.md#what-a-node-needs");
+            "advice" => "choose a data_dir on a local disk; see `balsa manual running/what-a-node-needs`");
     }
     keep_private(&config.data_dir, &logger);
     lift_file_size(&config)?;
@@ -203,6 +203,7 @@ async fn serve(mut config: NodeConfig, threads: Threads, parent: Option<Parent>)
         sizes,
         level: Level::NEWEST,
         loops: threads.loops(),
+        manual: Some(crate::manual::html::file),
     };
     let place = (config.node_id, config.data_dir.display().to_string());
     let format = config.log_format;
@@ -300,7 +301,7 @@ fn logged(failure: Failure, format: LogFormat) -> Failure {
         return failure;
     }
     crit!(telemetry::direct_logger(format), "the node is exiting"; "reason" => failure.message(),
-        "advice" => "see docs/troubleshooting.md#a-node-does-not-start");
+        "advice" => "see `balsa manual troubleshooting/a-node-does-not-start`");
     failure.without_words()
 }
 

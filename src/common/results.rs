@@ -141,7 +141,10 @@ impl From<RuleRejection> for Rejection {
 #[allow(missing_docs)] // the texts say it all
 #[repr(u8)]
 pub enum MirrorRejection {
-    #[error("the topic is read-only: it is mirrored or being restored, or it has moved to another cluster; see docs/mirror.md")]
+    #[error(
+        "the topic is read-only: it is mirrored or being restored, or it has moved to another cluster; \
+         see `balsa manual mirror`"
+    )]
     ReadOnly = 1,
     #[error("it has been promoted, so a mirror can no longer change it")]
     Promoted = 2,

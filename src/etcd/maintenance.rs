@@ -95,7 +95,7 @@ impl Maintenance for EtcdService {
     async fn downgrade(&self, _: Request<DowngradeRequest>) -> Reply<DowngradeResponse> {
         Err(Status::unimplemented(
             "Balsa does not support downgrades through the etcd API; restart the node with the earlier version, see \
-             docs/upgrade.md",
+             `balsa manual upgrade`",
         ))
     }
 }

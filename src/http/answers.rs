@@ -7,7 +7,7 @@ use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONNECTI
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, Version};
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post, put};
 use axum::{Extension, Router};
 use balsa_access::Kind;
@@ -27,6 +27,7 @@ This port serves gRPC (balsa.v1, reflection, health checks), the Kafka protocol 
 Try: balsa status --servers HOST:PORT
 
 HTTP endpoints:
+  /manual/   the manual, for a browser
   /metrics   Prometheus metrics
   /healthz   200 while the process is running
   /topics/NAME/records   GET reads a topic, and POST appends to it
@@ -49,6 +50,9 @@ impl Http {
         let router = Router::new()
             .route(const { open("/") }, get(welcome))
             .route(const { open("/page/{file}") }, get(files::file))
+            .route(const { open("/manual/") }, get(files::manual))
+            .route(const { open("/manual/{page}") }, get(files::manual))
+            .route("/manual", get(|| async { Redirect::permanent("manual/") }))
             .route(const { open("/token") }, post(files::token).delete(files::log_out))
             .route(const { open("/sign-on") }, get(sign_on::answer).post(sign_on::check))
             .route(const { judged("/overview") }, get(overview::answer))

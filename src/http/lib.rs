@@ -1,6 +1,6 @@
 //! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), appends
-//! (`append`), `keys` and `fences`, the web page (`files`, `overview`, `console`, `sign_on`), and the schema registry (`schemas`). `origins` rejects
-//! cross-origin requests.
+//! (`append`), `keys` and `fences`, the web page and the manual (`files`, `overview`, `console`, `sign_on`), and the
+//! schema registry (`schemas`). `origins` rejects cross-origin requests.
 //!
 //! This crate only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
 
@@ -49,6 +49,10 @@ use std::time::Duration;
 
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
+/// Returns the manual's HTML page or image of a name; the empty name is the table of contents. The command line
+/// supplies it, so that editing a page does not rebuild the server.
+pub type Manual = fn(&str) -> Option<&'static [u8]>;
+
 /// Answers HTTP from the moment the node has its address. Cheap to clone.
 #[derive(Clone)]
 pub struct Http(Arc<Shared>);
@@ -60,6 +64,7 @@ struct Shared {
     entrance: Entrance,
     stopping: AtomicBool,
     origins: Origins,
+    manual: Option<Manual>,
     /// Counts the appends without an idempotency key, so that they take turns among the partitions.
     appends: AtomicU64,
     /// A stream of events says something so often: proxies close silent ones.
@@ -96,7 +101,7 @@ impl Origins {
 impl Http {
     /// Of a node that starts now, and counts in `metrics`.
     #[must_use]
-    pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins) -> Http {
+    pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins, manual: Option<Manual>) -> Http {
         let (started, (stopping, appends, looking, confirming)) = (Clock::default().now(), Default::default());
         Http(Arc::new(Shared {
             metrics,
@@ -104,6 +109,7 @@ impl Http {
             entrance,
             stopping,
             origins,
+            manual,
             appends,
             heartbeat: HEARTBEAT,
             looking,

@@ -32,7 +32,7 @@ const PAGE: &str = "https://console.example.org";
 /// A node on loopback that is advertised as `node.example.org`, and lets one page in.
 fn on_loopback(entrance: Entrance) -> Http {
     let origins = Origins::new(vec![PAGE.into()], &["node.example.org:7400".into()]);
-    Http::new(entrance, Arc::default(), origins)
+    Http::new(entrance, Arc::default(), origins, None)
 }
 
 fn serving(stub: &ServingNode) -> Http {
@@ -154,7 +154,7 @@ async fn a_page_is_the_nodes_own_by_scheme_and_name_and_tls_vouches_for_any_name
 #[tokio::test]
 async fn a_read_only_page_opens_no_websocket() {
     let origins = Origins::new(Vec::new(), &[]).with_read_only_page(true);
-    let http = Http::new(Entrance::default(), Arc::default(), origins);
+    let http = Http::new(Entrance::default(), Arc::default(), origins, None);
     let headers = [("host", "127.0.0.1"), ("origin", "http://127.0.0.1"), ("upgrade", "websocket")];
     assert_eq!(http.ask(Proof::Plain, "GET /v3/kv/put", &headers).await.status(), 403);
     assert_eq!(http.ask(Proof::Plain, "GET /healthz", &headers[..2]).await.status(), 200);

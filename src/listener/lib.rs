@@ -42,6 +42,7 @@ mod unauthenticated;
 #[cfg(not(madsim))]
 mod unreadable;
 
+pub use balsa_http::Manual;
 pub use named::NamedOptions;
 
 use balsa_budget::Port;
@@ -88,6 +89,7 @@ pub struct ListenerOptions {
     /// Pages from these may ask over HTTP, beside the node's own.
     pub origins: Vec<String>,
     pub read_only_page: bool,
+    pub manual: Option<Manual>,
     /// The addresses and host names for clients that the configuration has.
     pub names: Vec<String>,
     pub kafka: KafkaOptions,
@@ -147,10 +149,11 @@ impl Listener {
         let address = options.address;
         let (address, socket) = serving::bind(address).await.map_err(|source| ListenError::Bind { address, source })?;
         let (entrance, origins) = (Entrance::default(), Origins::new(options.origins, &options.names));
+        let origins = origins.with_read_only_page(options.read_only_page);
         let protocols = Protocols {
             etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
             health: standard::Health::default(),
-            http: Http::new(entrance.clone(), metrics.clone(), origins.with_read_only_page(options.read_only_page)),
+            http: Http::new(entrance.clone(), metrics.clone(), origins, options.manual),
             kafka: Kafka::new(entrance.clone(), options.kafka),
             entrance,
             tls: options.tls,

@@ -16,7 +16,16 @@ pub struct Ports {
 #[must_use]
 pub fn on_loopback() -> ListenerOptions {
     let (tls, others, origins, names, kafka) = Default::default();
-    ListenerOptions { address: ([127, 0, 0, 1], 0).into(), tls, others, origins, read_only_page: false, names, kafka }
+    ListenerOptions {
+        address: ([127, 0, 0, 1], 0).into(),
+        tls,
+        others,
+        origins,
+        read_only_page: false,
+        manual: None,
+        names,
+        kafka,
+    }
 }
 
 /// Makes `to` receive the requests that `from` forwards to `node`.

@@ -39,7 +39,16 @@ async fn listening(clients: TlsMode, nodes: TlsMode) -> Listening {
     let (node, file, address) =
         (ServingNode::among(1).await, CertificateFile::new(LASTING), ([127, 0, 0, 1], 0).into());
     let (tls, (others, origins, names, kafka)) = (file.tls(clients, nodes, &node.log), Default::default());
-    let options = ListenerOptions { address, tls: tls.clone(), others, origins, read_only_page: false, names, kafka };
+    let options = ListenerOptions {
+        address,
+        tls: tls.clone(),
+        others,
+        origins,
+        read_only_page: false,
+        manual: None,
+        names,
+        kafka,
+    };
     let clients = Listener::start(options, node.metrics.clone(), &node.log).await.unwrap();
     let nodes = clients.for_nodes(address).await.unwrap();
     clients.open(node.service.of_nobody()).await;
@@ -230,7 +239,16 @@ async fn what_other_nodes_pass_on_is_refused_once_the_listener_has_stopped() {
 
 fn plain_options() -> ListenerOptions {
     let (tls, others, origins, names, kafka) = Default::default();
-    ListenerOptions { address: ([127, 0, 0, 1], 0).into(), tls, others, origins, read_only_page: false, names, kafka }
+    ListenerOptions {
+        address: ([127, 0, 0, 1], 0).into(),
+        tls,
+        others,
+        origins,
+        read_only_page: false,
+        manual: None,
+        names,
+        kafka,
+    }
 }
 
 #[tokio::test]

@@ -24,11 +24,11 @@ impl Unreadable {
             _ if error.kind() != io::ErrorKind::InvalidData => {}
             Port::Clients if self.told.is_due(host) => {
                 warn!(self.log, "closed a client connection"; "client" => host, "reason" => %error,
-                    "advice" => "check that client's protocol and TLS settings; see docs/tls.md#who-is-refused");
+                    "advice" => "check that client's protocol and TLS settings; see `balsa manual tls/who-is-refused`");
             }
             Port::Nodes if self.told.is_due(&format!("{host} {error}")) => {
                 warn!(self.log, "closed a connection to the peer port"; "from" => host, "reason" => %error,
-                    "advice" => "only other nodes should connect to this port; see docs/tls.md#who-is-refused");
+                    "advice" => "only other nodes should connect to this port; see `balsa manual tls/who-is-refused`");
             }
             _ => {}
         }

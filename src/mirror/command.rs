@@ -22,7 +22,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 --servers names the target, and --from the source. A mirrored topic is read-only
-until it is promoted. See docs/mirror.md.
+until it is promoted. See `balsa manual mirror`.
 
 Examples:
   balsa mirror run --from kafka1:9092 --topics 'orders|payments.*'

@@ -215,7 +215,7 @@ impl Mirror {
                     if plans.is_empty() || alive.contains(&true) && has_copy {
                         last_alive = Some(Instant::now());
                     } else if last_alive.is_none_or(|at| at.elapsed() > STALE_MAX) {
-                        let advice = "see the warnings above, and docs/mirror.md#when-a-mirror-stops";
+                        let advice = "see the warnings above, and `balsa manual mirror/when-a-mirror-stops`";
                         return Err(Failure::precondition("no topic can be copied").advised(advice));
                     }
                 }

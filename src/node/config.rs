@@ -512,7 +512,7 @@ impl Checker<'_> {
                 level,
                 &format!("is below {}, the oldest feature level of this release", Level::FLOOR),
                 "remove it, and finish the upgrade with the previous release first, or stop all nodes and start them \
-                 with this one; see docs/upgrade.md",
+                 with this one; see `balsa manual upgrade`",
             )),
             level => Ok(level.map_or(Level(u32::MAX), |level| Level(*level.get_ref()))),
         }

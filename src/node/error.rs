@@ -22,7 +22,7 @@ pub enum NodeError {
     #[error(
         "this data directory is at feature level {level}, and node {node} still runs an older release; an upgrade node \
          by node needs level {floor}. Either stop all nodes and then start them with this release, or start this node \
-         with its old binary and upgrade one release at a time; see docs/upgrade.md"
+         with its old binary and upgrade one release at a time; see `balsa manual upgrade`"
     )]
     OlderNode { node: NodeId, level: Level, floor: Level },
     /// The peers' address can't be had.

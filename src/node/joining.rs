@@ -57,7 +57,7 @@ pub enum JoinError {
     TooOld { cluster: Level, known: Level },
     #[error(
         "the cluster is at feature level {cluster}, and this balsa joins only from level {floor} on; upgrade the \
-     cluster first, or run the version that it runs; see docs/upgrade.md"
+     cluster first, or run the version that it runs; see `balsa manual upgrade`"
     )]
     BelowFloor { cluster: Level, floor: Level },
     #[error(

@@ -150,7 +150,8 @@ impl Node {
             }
             if self.needs_logins && !self.service.access().all_rights_are_on() {
                 warn!(self.log, "clients without a login are refused, because this node listens beyond loopback";
-                    "advice" => "add an administrator and turn permissions on; see docs/security.md#the-first-administrator");
+                    "advice" => "add an administrator and turn permissions on; \
+                                 see `balsa manual security/the-first-administrator`");
             }
             self.clients.open(self.service.of_nobody()).await;
             NodeError::from(self.clients.failed().await)

@@ -61,7 +61,7 @@ pub(super) async fn ask(
     };
     if *told != waits_for {
         warn!(log, "this node's data is unusable; checking again every few seconds"; "damage" => damage, "waits" => &waits_for,
-            "advice" => "restore its files, or replace the node; see docs/troubleshooting.md#damage");
+            "advice" => "restore its files, or replace the node; see `balsa manual troubleshooting/damage`");
         *told = waits_for;
     }
     tokio::time::sleep(RECHECK_INTERVAL).await;
@@ -72,7 +72,7 @@ pub(super) async fn ask(
 fn tell(dir: &DataDir, damage: &str, log: &Logger) {
     warn!(log, "this node's data is damaged and its Raft votes are lost; it rejoins as an empty node and copies its data \
      from the other nodes"; "damage" => damage, "kept" => %dir.journal_path().display(),
-        "advice" => "check this node's disk; see docs/troubleshooting.md#damage");
+        "advice" => "check this node's disk; see `balsa manual troubleshooting/damage`");
 }
 
 /// Called when the old files are readable. Returns whether the node id still belongs to this incarnation. If no node

@@ -67,7 +67,7 @@ pub(super) async fn start(
     // Bind first, so that an address in use is reported before the cluster is bootstrapped.
     let metrics = Arc::new(Metrics::default());
     let tls = open_tls(&config, &mut dir, &metrics, &log).await?;
-    let options = listener_options(&config, &dir, tls.clone());
+    let options = listener_options(&config, &world, &dir, tls.clone());
     let clients = Listener::start_with_named(options, config.listeners.clone(), metrics.clone(), &log).await?;
     let peer_server = clients.for_nodes(config.listen.peer).await?;
     info!(log, "node starting"; "node" => %dir.node(), "clients" => %clients.address(),
@@ -419,7 +419,7 @@ pub(super) async fn open_tls(
     }
 }
 
-pub(super) fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOptions {
+pub(super) fn listener_options(config: &NodeConfig, world: &World, dir: &DataDir, tls: Tls) -> ListenerOptions {
     let defaults = config.nodes.iter().chain([&config.me]).map(|node| &node.client);
     let named = config.listeners.iter().map(|listener| &listener.advertised);
     ListenerOptions {
@@ -428,6 +428,7 @@ pub(super) fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> 
         others: other_servers(config, dir),
         origins: config.origins.clone(),
         read_only_page: config.read_only_page,
+        manual: world.manual,
         names: defaults.chain(named).chain(&config.host_names).cloned().collect(),
         kafka: KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address },
     }

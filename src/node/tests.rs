@@ -57,7 +57,17 @@ fn config(lines: &str) -> NodeConfig {
 
 fn world() -> World {
     let (disk, clock, sizes) = (Arc::new(SimDisk::new()), Clock::default(), Sizes::default());
-    World { disk, stores: None, clock, seed: [1; 32], observer: None, sizes, level: Level::NEWEST, loops: 1 }
+    World {
+        disk,
+        stores: None,
+        clock,
+        seed: [1; 32],
+        observer: None,
+        sizes,
+        level: Level::NEWEST,
+        loops: 1,
+        manual: None,
+    }
 }
 
 async fn dir_in(world: &World) -> DataDir {
@@ -99,7 +109,7 @@ async fn a_node_asks_all_others_that_it_knows_of_and_offers_no_level_beyond_its_
 #[tokio::test]
 async fn the_listener_gets_what_the_file_says_of_pages_and_of_kafka() {
     let config = config("origins = ['https://page']\none_address = true\ntopic_partitions = 4");
-    let options = listener_options(&config, &dir_in(&world()).await, Tls::default());
+    let options = listener_options(&config, &world(), &dir_in(&world()).await, Tls::default());
     assert_eq!((options.origins, options.others), (vec!["https://page".to_owned()], vec!["new1:1".to_owned()]));
     assert_eq!(BTreeSet::from_iter(options.names), ["new1:1".to_owned(), "new2:1".to_owned()].into());
     assert_eq!((options.kafka.one_address, options.kafka.defaults.topic_partitions), (true, Some(4)));

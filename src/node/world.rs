@@ -6,6 +6,7 @@ use balsa_common::limits::{
     IN_PLACE_BYTES_MIN, JOURNAL_UNSYNCED_BYTES_MAX, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES,
 };
 use balsa_group::observe::Observer;
+use balsa_listener::Manual;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::JournalOptions;
 use balsa_storage::store::OpenStore;
@@ -26,6 +27,8 @@ pub struct World {
     /// The number of event loops among which the groups are divided; at least one. More help only if there are cores
     /// for them.
     pub loops: usize,
+    /// What the node serves at `/manual/`.
+    pub manual: Option<Manual>,
 }
 
 /// File and cache sizes that are not configurable. The simulator uses small values, so that a short run rolls journals,

@@ -220,7 +220,7 @@ impl Inbound {
     async fn deliver(&mut self, mut batch: wire::Batch) -> Result<(), String> {
         if let Some(wrong) = misattributed(self.shared.me.node_id, self.peer.node, &batch.messages) {
             warn!(self.shared.log, "peer connection rejected"; "peer" => %self.peer.node, "reason" => &wrong,
-                "advice" => "check that node; see docs/troubleshooting.md#nodes-do-not-find-each-other");
+                "advice" => "check that node; see `balsa manual troubleshooting/nodes-do-not-find-each-other`");
             let _ = self.replies.try_send(Err(Status::invalid_argument(&wrong)));
             return Err(wrong);
         }

@@ -429,7 +429,8 @@ impl Shared {
             debug!(self.log, "peer refused again"; "reason" => reason);
         } else {
             warn!(self.log, "peer refused"; "reason" => reason,
-                "advice" => "fix the node that tried to connect; see docs/troubleshooting.md#nodes-do-not-find-each-other");
+                "advice" => "fix the node that tried to connect; \
+                             see `balsa manual troubleshooting/nodes-do-not-find-each-other`");
             logged.truncate(REJECTIONS_REMEMBERED - 1);
             logged.push_front(reason.to_owned());
         }

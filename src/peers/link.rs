@@ -458,7 +458,7 @@ impl Link {
             self.reported = Reported::Lost;
             self.problem = Some(reason.to_owned());
             warn!(self.shared.log, "node is unreachable"; "peer" => %self.peer.node, "reason" => reason,
-                "advice" => "start it, or repair its network; see docs/troubleshooting.md#a-lost-node");
+                "advice" => "start it, or repair its network; see `balsa manual troubleshooting/a-lost-node`");
             self.tell(PeerEvent::Lost(self.peer.node)).await;
         }
     }

@@ -69,8 +69,17 @@ fn start(disk: Arc<dyn Disk>, dir: &Path, node: &NodeSection, nodes: &[NodeSecti
     let election_ticks = (u64::from(ELECTION_TICKS) * config.tick_ms / tick_ms) as usize;
     let config = NodeConfig { tick_ms, election_ticks, ..config };
     let (seed, sizes) = ([node.id as u8; 32], Sizes::default());
-    let world =
-        World { disk, stores: None, clock: Clock::default(), seed, observer: None, sizes, level: Level::NEWEST, loops };
+    let world = World {
+        disk,
+        stores: None,
+        clock: Clock::default(),
+        seed,
+        observer: None,
+        sizes,
+        level: Level::NEWEST,
+        loops,
+        manual: None,
+    };
     let (stop, stopped) = oneshot::channel::<()>();
     let shutdown = async move { drop(stopped.await) };
     Running { stop, ended: tokio::spawn(node::run(config, world, silent_logger(), shutdown)) }

@@ -25,6 +25,7 @@ mod kafka;
 mod key_import;
 mod large_keys;
 mod large_records;
+mod manual;
 mod members;
 mod minority;
 mod mirror;

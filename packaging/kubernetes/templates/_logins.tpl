@@ -18,7 +18,7 @@ Whether clients must log in, and the first administrator. The StatefulSet's anno
 {{- $before := include "balsa.annotations" . | fromJson }}
 {{- $areRequired := eq (get $before "balsa/logins") "required" }}
 {{- if and $before (not (or $areRequired .Values.insecure .Values.permissionsOn)) }}
-{{- fail "the nodes would refuse clients without a login. Either turn permissions on with `balsa rights on` and then set permissionsOn=true, or set insecure=true if the network is trusted. See docs/upgrade.md" }}
+{{- fail "the nodes would refuse clients without a login. Either turn permissions on with `balsa rights on` and then set permissionsOn=true, or set insecure=true if the network is trusted. See `balsa manual upgrade`" }}
 {{- end }}
 {{- end }}
 

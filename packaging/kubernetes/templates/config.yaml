@@ -14,7 +14,7 @@
 {{- fail "levelMax must be a feature level, as balsa status shows it, or 0 for no limit" }}
 {{- end }}
 {{- if and (int .Values.levelMax) (lt (int .Values.levelMax) 6) }}
-{{- fail "this release needs feature level 6: finish the upgrade to 0.6.0 first; see docs/upgrade.md" }}
+{{- fail "this release needs feature level 6: finish the upgrade to 0.6.0 first; see `balsa manual upgrade`" }}
 {{- end }}
 {{- if and (int .Values.levelMax) (regexMatch `(?m)^\s*level_max\b` .Values.settings) }}
 {{- fail "set either levelMax or level_max in settings, not both" }}

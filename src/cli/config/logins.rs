@@ -14,17 +14,17 @@ use std::time::Duration;
 /// Every node that has run at this level has refused such clients already.
 const LEVEL_OF_CLOSED_LISTENERS: Level = Level(7);
 const TIMEOUT: Duration = Duration::from_secs(3);
-const CHOICES: &str =
-    "turn permissions on (docs/security.md#switching-rights-on), or set insecure_beyond_loopback = true \
-                       if the network is trusted";
+const CHOICES: &str = "turn permissions on (`balsa manual security/switching-rights-on`), or set \
+     insecure_beyond_loopback = true if the network is trusted";
 
 impl Findings {
     pub(super) async fn check_logins(&mut self, config: &NodeConfig, level: Option<Level>) {
         const REFUSED: &str = "the node listens beyond loopback, so it refuses clients without a login";
         if !has_files(&config.data_dir) {
             if config.join.is_empty() && config.initial_administrator.is_none() {
-                self.warnings
-                    .push(format!("{REFUSED}; set initial_administrator (docs/security.md#the-first-administrator)"));
+                self.warnings.push(format!(
+                    "{REFUSED}; set initial_administrator (`balsa manual security/the-first-administrator`)"
+                ));
             }
             return;
         }

@@ -80,7 +80,7 @@ impl ClusterDir {
             if secure && !cluster.tls(cluster.ids().start).is_some_and(TlsOptions::is_all_only) {
                 return Err(Failure::usage(format!(
                     "{} contains a cluster that was created without --secure: choose another --dir, or secure it \
-                     as docs/tls.md says",
+                     as `balsa manual tls` says",
                     dir.display()
                 )));
             }

@@ -34,7 +34,7 @@ const STACK_BYTES: usize = 16 << 20;
 #[command(after_help = "\
 The production consensus, write-ahead log and state machines run on a simulated
 network and disks. The same seed and build give the same run. The exit code is
-1 if a check fails. docs/scenarios.md describes the scenario files.
+1 if a check fails. `balsa manual scenarios` describes the scenario files.
 
 Examples:
   balsa sim split-brain

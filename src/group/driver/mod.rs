@@ -307,7 +307,7 @@ impl<S: StateMachine> Driver<S> {
             match retired {
                 true => {
                     warn!(self.log, "a WAL sync is taking too long; other nodes lead where they can";
-                    "advice" => "check this node's disk; see docs/troubleshooting.md#a-slow-or-hanging-disk")
+                    "advice" => "check this node's disk; see `balsa manual troubleshooting/a-slow-or-hanging-disk`")
                 }
                 false => info!(self.log, "WAL syncs have resumed; this node can be a leader again"),
             }

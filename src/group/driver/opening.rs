@@ -70,7 +70,7 @@ pub async fn open<S: StateMachine>(
                 let reason = telemetry::chain(&error);
                 warn!(log, "a replica is damaged and cannot start"; "group" => %group, "reason" => &reason,
                     "advice" => "the cluster rebuilds it if the other replicas have a majority; see \
-                     docs/troubleshooting.md#damage");
+                     `balsa manual troubleshooting/damage`");
                 opened.damaged.insert(group, reason);
             }
             Err(error) => return Err(error.into()),
@@ -83,7 +83,8 @@ fn log_report(group: GroupId, segments: &Segments, log: &Logger) {
     let report = segments.open_report();
     if !report.damaged.is_empty() {
         warn!(log, "segments opened: {}", report; "group" => %group,
-            "advice" => "damaged data is repaired from other nodes automatically; see docs/troubleshooting.md#damage");
+            "advice" => "damaged data is repaired from other nodes automatically; \
+                         see `balsa manual troubleshooting/damage`");
     } else if !report.removed.is_empty() || report.cut.is_some() || !report.rebuilt.is_empty() {
         info!(log, "segments opened: {}", report; "group" => %group);
     }

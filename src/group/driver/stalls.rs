@@ -74,7 +74,7 @@ impl StallDetector {
         };
         warn!(log, "this node stalled"; "ms" => still.as_millis() as u64, "reason" => reason, "group" => group,
             "times_since_last_told" => std::mem::take(&mut self.untold),
-            "advice" => "see docs/troubleshooting.md#a-stalled-node");
+            "advice" => "see `balsa manual troubleshooting/a-stalled-node`");
         self.logged = Some(now);
     }
 }

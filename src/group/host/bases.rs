@@ -278,7 +278,7 @@ impl<S: StateMachine> Hosted<S> {
         }
         if !node.reserve_reached {
             warn!(node.log, "the disk or its quota is full; appends are refused until space is freed"; "group" => %self.group,
-                "advice" => "free disk space, or trim topics; see docs/troubleshooting.md#a-full-disk");
+                "advice" => "free disk space, or trim topics; see `balsa manual troubleshooting/a-full-disk`");
         }
         node.reserve_reached = true;
         node.refused_room.insert(self.group);
@@ -335,7 +335,7 @@ impl<S: StateMachine> Hosted<S> {
                     _ = self.suspect(error.file(), None, node);
                 }
                 warn!(node.log, "cannot free the disk space of trimmed records yet"; "group" => %self.group, "reason" => telemetry::chain(&error),
-                    "advice" => "the node retries; if that fails too, see docs/troubleshooting.md#a-full-disk");
+                    "advice" => "the node retries; if that fails too, see `balsa manual troubleshooting/a-full-disk`");
                 None
             }
         };

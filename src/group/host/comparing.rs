@@ -215,7 +215,7 @@ impl<S: StateMachine> Hosted<S> {
         let Some(round) = in_doubt else { return false };
         warn!(node.log, "replica states have diverged; waiting for the digests of the remaining replicas to find the majority";
             "group" => %self.group, "entry" => %round.index, "digests" => round.describe(self.id),
-            "advice" => "start the nodes that are down; see docs/troubleshooting.md#states-that-differ");
+            "advice" => "start the nodes that are down; see `balsa manual troubleshooting/states-that-differ`");
         true
     }
 
@@ -290,12 +290,13 @@ impl<S: StateMachine> Hosted<S> {
                 error!(node.log, "this replica's state diverged from the majority; it stops serving and will be rebuilt";
                     "group" => %group, "entry" => %index, "digests" => digests,
                     "advice" => "test this machine's memory, and please report the incident; see \
-                     docs/troubleshooting.md#states-that-differ");
+                     `balsa manual troubleshooting/states-that-differ`");
             }
             DivergenceKind::Disputed => {
                 error!(node.log, "replica states have diverged and no majority agrees; the Raft group stops serving, and all \
                  copies are kept"; "group" => %group, "entry" => %index, "digests" => digests,
-                    "advice" => "restart their nodes one at a time; see docs/troubleshooting.md#states-that-differ");
+                    "advice" => "restart their nodes one at a time; \
+                                 see `balsa manual troubleshooting/states-that-differ`");
             }
         }
     }

@@ -128,7 +128,7 @@ impl<S: StateMachine> Host<S> {
         let logs = node.logs_space || !node.refused_room.is_empty();
         if logs && reached && !node.reserve_reached {
             warn!(node.log, "free disk space is down to the reserve; appends are refused"; "free_bytes" => free_bytes,
-                "advice" => "free disk space, or trim topics; see docs/troubleshooting.md#a-full-disk");
+                "advice" => "free disk space, or trim topics; see `balsa manual troubleshooting/a-full-disk`");
         } else if logs && node.reserve_reached && !reached {
             info!(node.log, "disk space is available again"; "free_bytes" => free_bytes);
         }

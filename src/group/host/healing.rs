@@ -200,7 +200,8 @@ impl<S: StateMachine> Hosted<S> {
                 let (from, end) = (lost.start, lost.end);
                 warn!(node.log, "cannot repair a damaged segment now"; "group" => %self.group,
                     "from_entry" => %from, "before_entry" => %end, "reason" => &reason,
-                    "advice" => "bring back a node that has a replica of the partition; see docs/troubleshooting.md#damage");
+                    "advice" => "bring back a node that has a replica of the partition; \
+                                 see `balsa manual troubleshooting/damage`");
                 node.healing.failed(place, node.tick, Some(self.lost(first, reason)));
                 let is_oldest = first == self.segments.first_index();
                 let (now, durable) = (self.replica.needed(), self.durable_start);
@@ -212,7 +213,7 @@ impl<S: StateMachine> Hosted<S> {
             Err(error) => {
                 warn!(node.log, "a damaged segment is not repaired yet"; "group" => %self.group,
                     "reason" => telemetry::chain(&error),
-                    "advice" => "the node keeps retrying; see docs/troubleshooting.md#damage");
+                    "advice" => "the node keeps retrying; see `balsa manual troubleshooting/damage`");
                 node.healing.failed(place, node.tick, None);
                 if error.is_unreadable() {
                     self.suspect(error.file(), None, node);

@@ -280,7 +280,7 @@ impl<S: StateMachine> Hosted<S> {
             Err(rejection @ StepRejection::Forked { .. }) => {
                 self.forked_from = Some(from);
                 warn!(node.log, "the log has forked"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
-                    "advice" => "see docs/troubleshooting.md#an-older-copy-of-a-directory");
+                    "advice" => "see `balsa manual troubleshooting/an-older-copy-of-a-directory`");
             }
             Err(rejection) if !rejection.is_ordinary() => {
                 warn!(node.log, "Raft message rejected"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
@@ -383,7 +383,7 @@ impl<S: StateMachine> Hosted<S> {
                 Err(error) => {
                     warn!(node.log, "cannot read entries for a follower"; "group" => %self.group, "reason" => %error,
                         "advice" => "damaged data is repaired from other nodes automatically; see \
-                         docs/troubleshooting.md#damage");
+                         `balsa manual troubleshooting/damage`");
                     _ = self.suspect(error.file(), None, node);
                     self.replica.entries_unavailable(fetch);
                 }
@@ -395,7 +395,7 @@ impl<S: StateMachine> Hosted<S> {
                 Err(error) => {
                     warn!(node.log, "snapshot unavailable"; "group" => %self.group, "reason" => %error,
                         "advice" => "damaged data is repaired from other nodes automatically; see \
-                         docs/troubleshooting.md#damage");
+                         `balsa manual troubleshooting/damage`");
                     _ = self.suspect(error.file(), None, node);
                     self.replica.base_unavailable();
                 }

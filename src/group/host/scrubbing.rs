@@ -79,7 +79,7 @@ impl<S: StateMachine> Host<S> {
                     if hosted.suspect(error.file(), None, &mut self.node) {
                         warn!(self.node.log, "the background scrub found a damaged segment"; "group" => %group, "reason" => %error,
                             "advice" => "it will be repaired automatically; check the disk, and see \
-                             docs/troubleshooting.md#damage");
+                             `balsa manual troubleshooting/damage`");
                     }
                 }
                 None

@@ -172,7 +172,8 @@ impl<S: StateMachine> Hosted<S> {
     fn postpone_snapshot(&mut self, reason: &str, node: &Common) {
         self.snapshots.retry_at = node.tick + node.options.reclaim_ticks;
         warn!(node.log, "cannot store a snapshot file; retrying"; "group" => %self.group, "reason" => reason,
-            "advice" => "the disk needs three times the size of the state; see docs/troubleshooting.md#a-full-disk");
+            "advice" => "the disk needs three times the size of the state; \
+                         see `balsa manual troubleshooting/a-full-disk`");
     }
 
     /// Starts or resumes fetching the state of `base`, which `message` offers. The leader repeats an ignored offer.

@@ -53,8 +53,15 @@ export function href(view, name, parameters = {}) {
 
 export const link = (view, name) => h("a", { href: href(view, name) }, name);
 
+/** A command that prints a page of the manual links to the node's copy of that page. */
+function code(text) {
+  const [, page, section] = text.match(/^balsa manual ([a-z0-9-]+)(?:\/([\w-]+))?$/) ?? [];
+  if (!page) return h("code", text);
+  return h("a.citation", { href: `manual/${page}${section ? `#${section}` : ""}`, target: "_blank" }, h("code", text));
+}
+
 /** Renders a message from the node. Text between backticks becomes code. */
-export const sentence = (text) => text.split("`").map((part, place) => (place % 2 ? h("code", part) : part));
+export const sentence = (text) => text.split("`").map((part, place) => (place % 2 ? code(part) : part));
 
 export const NOTHING = "–";
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });

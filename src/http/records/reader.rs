@@ -425,7 +425,8 @@ mod tests {
         (reader.spans[0].end, reader.progressed) = (Offset(3), Instant::now() - STALL_MAX + left);
         let origins = Origins::new(Vec::new(), &[]);
         let slot =
-            Slot::take(&Http::new(Default::default(), Default::default(), origins).0, &stub.service, &head).unwrap();
+            Slot::take(&Http::new(Default::default(), Default::default(), origins, None).0, &stub.service, &head)
+                .unwrap();
         let write = |sink| async move { reader.run(&sink).await };
         slot.stream(stub.service.clone(), Format::Lines, |_| Ok(()), write).into_body()
     }

@@ -61,9 +61,9 @@ pub(super) const ASK_ANOTHER_NODE: &str =
 const MOVING: &str = "Do not stop a node until the new replicas have caught up.";
 const MOVE_BLOCKED: &str =
     "Start or replace that node, free disk space on it, or choose other nodes with `balsa partition move`.";
-const OVERLOAD: &str = "Run `balsa clients`. See docs/troubleshooting.md#overload.";
+const OVERLOAD: &str = "Run `balsa clients`. See `balsa manual troubleshooting/overload`.";
 const DEGRADED: &str =
-    "Before a restart, run `balsa node can-stop`. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.";
+    "Before a restart, run `balsa node can-stop`. See `balsa manual troubleshooting/a-slow-node-or-a-bad-link`.";
 const LOST: &str =
     "No running node has a copy to repair from. Start the nodes that are down; `balsa verify` compares replicas.";
 
@@ -156,7 +156,7 @@ kinds! {
     /// Other machines can connect to the cluster, and access control is off. See docs/security.md.
     PermissionsOff = "permissions_off", NOTE.local() => {
         text: "permissions are off, but nodes listen beyond loopback: every client that they serve has full access; \
-               see docs/security.md",
+               see `balsa manual security`",
     }
     /// Only some nodes have a named listener. See docs/reference/configuration.md#named-listeners.
     ListenerMissing = "listener_missing", WARNING => {
@@ -182,13 +182,14 @@ kinds! {
     }
     /// A node's certificate expires soon. See docs/tls.md#changing-certificates.
     CertificateExpiring = "certificate_expiring", NOTE.local() => {
-        text: "the certificate of node {node} expires in {age}; see docs/tls.md#changing-certificates",
+        text: "the certificate of node {node} expires in {age}; see `balsa manual tls/changing-certificates`",
     }
     /// The cluster was stopped for an upgrade, and waits until the named nodes have started with this release or are
     /// declared lost. See docs/upgrade.md#after-a-full-stop.
     UpgradeIncomplete = "upgrade_incomplete", CRITICAL.public() => {
         text: "the cluster's data is from an older release, and is served once these nodes have started with this one: {nodes}",
-        advice: "Start them with this release. If a node is gone for good, run `balsa node replace N`. See docs/upgrade.md.",
+        advice: "Start them with this release. If a node is gone for good, run `balsa node replace N`. \
+                 See `balsa manual upgrade`.",
     }
     /// The cluster metadata has no leader. Partitions that have a leader still serve. See
     /// docs/troubleshooting.md#a-lost-node.
@@ -265,7 +266,7 @@ kinds! {
     DependsOnZone = "depends_on_zone", WARNING => {
         text: "{detail} would not survive the loss of zone {zone}",
         advice: "The cluster spreads replicas by itself. If this lasts, add nodes in other zones, or use 3 or 5 \
-                 replicas. See docs/zones.md#checking-the-spread.",
+                 replicas. See `balsa manual zones/checking-the-spread`.",
     }
     /// The cluster uses zones, but has too few to survive the loss of one. See docs/zones.md#checking-the-spread.
     TooFewZones = "too_few_zones", WARNING => {
@@ -335,7 +336,7 @@ kinds! {
     LogForked = "log_forked", CRITICAL.local() => {
         text: "{log} has forked: node {node} has committed entries that its leader, node {peer}, lacks",
         advice: "Keep the data directories of all nodes, and see \
-                 docs/troubleshooting.md#an-older-copy-of-a-directory.",
+                 `balsa manual troubleshooting/an-older-copy-of-a-directory`.",
     }
     /// One replica has computed another state from the log than the majority has. See
     /// docs/troubleshooting.md#states-that-differ.
@@ -380,7 +381,7 @@ kinds! {
     /// A compaction pass cannot continue. See docs/troubleshooting.md#compaction-is-stuck.
     CompactionStuck = "compaction_stuck", WARNING.local() => {
         text: "compaction of {log} is stuck on node {node}: {detail}",
-        advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",
+        advice: "The partition grows until the pass continues. See `balsa manual troubleshooting/compaction-is-stuck`.",
     }
     /// A record from before the topic had its index is not in the partition of its key. Name the producers'
     /// partitioner, or copy the topic. See docs/reference/records-by-key.md#adding-an-index.
@@ -398,17 +399,18 @@ kinds! {
     /// docs/troubleshooting.md#compaction-is-stuck.
     CompactionShortOfSpace = "compaction_short_of_space", WARNING.local() => {
         text: "compaction of {log} may soon lack disk space: {detail}",
-        advice: "Free disk space now. See docs/troubleshooting.md#compaction-is-stuck.",
+        advice: "Free disk space now. See `balsa manual troubleshooting/compaction-is-stuck`.",
     }
     /// Work queues contain failed jobs, which wait until you requeue or discard them. See docs/queues.md#failed-jobs.
     JobsFailed = "jobs_failed", WARNING => {
         text: "these share groups have failed jobs: {detail}; `balsa consumers requeue GROUP` runs them again",
-        advice: "Requeue or discard them before retention deletes their records. See docs/queues.md#failed-jobs.",
+        advice: "Requeue or discard them before retention deletes their records. \
+                 See `balsa manual queues/failed-jobs`.",
     }
     /// A work queue is so full of failed jobs that it delivers no more. See docs/queues.md#failed-jobs.
     QueueStopped = "queue_stopped", CRITICAL.local() => {
         text: "share group {detail} gets no more jobs from {log}, because its queue is full of failed ones",
-        advice: "Run `balsa consumers requeue GROUP`. See docs/queues.md#failed-jobs.",
+        advice: "Run `balsa consumers requeue GROUP`. See `balsa manual queues/failed-jobs`.",
     }
     /// A consumer group has missed records. Reset or delete the group, and keep records longer. See
     /// docs/consumer-groups.md#added-partitions-and-deleted-records.
@@ -419,24 +421,26 @@ kinds! {
     /// Failed jobs cannot be written to their dead-letter topic. See docs/queues.md#dead-letters.
     DeadLettersStuck = "dead_letters_stuck", WARNING.local() => {
         text: "node {node} cannot write the dead letters of {log}: {detail}",
-        advice: "The failed records wait, and many of them stop the queue. See docs/queues.md#dead-letters.",
+        advice: "The failed records wait, and many of them stop the queue. See `balsa manual queues/dead-letters`.",
     }
     /// No user is known with whose permissions a queue could write its dead letters. See docs/queues.md#permissions.
     DeadLettersWithoutAuthor = "dead_letters_without_author", WARNING => {
         text: "the dead letters of these share groups are held, because they were set up without a login: {detail}",
-        advice: "Set them again with `balsa consumers alter GROUP --dead-letters TOPIC`. See docs/queues.md#permissions.",
+        advice: "Set them again with `balsa consumers alter GROUP --dead-letters TOPIC`. \
+                 See `balsa manual queues/permissions`.",
     }
     /// A Protobuf schema is stored with its nested messages numbered differently from how Java clients number them. See
     /// docs/schemas/protobuf.md#message-indexes.
     SchemaIndexesDiffer = "schema_indexes_differ", NOTE => {
         text: "Java consumers may read a nested Protobuf message as another one, in these schemas from 0.4.0: {detail}",
-        advice: "Run `balsa schema delete SUBJECT VERSION`, and register the schema again. See docs/schemas/protobuf.md#message-indexes.",
+        advice: "Run `balsa schema delete SUBJECT VERSION`, and register the schema again. \
+                 See `balsa manual protobuf/message-indexes`.",
     }
     /// The locks and acknowledgements of a work queue take far more space in a partition than its records. See
     /// docs/queues.md#retention.
     QueueBookkeepingLarge = "queue_bookkeeping_large", WARNING.local() => {
         text: "locks and acknowledgements take {bytes} bytes in {log}, beyond its size limit and far more than its records",
-        advice: "Trim the finished records, or set a retention by age. See docs/queues.md#retention.",
+        advice: "Trim the finished records, or set a retention by age. See `balsa manual queues/retention`.",
     }
     /// An open transaction holds back the readers of committed records. See
     /// docs/troubleshooting.md#a-transaction-holds-back-readers.
@@ -458,7 +462,7 @@ kinds! {
     /// docs/troubleshooting.md#a-mirror-lags.
     MirrorIncomplete = "mirror_incomplete", WARNING => {
         text: "a promotion would be incomplete: {detail}",
-        advice: "Run `balsa mirror status`, and see docs/mirror.md#the-report.",
+        advice: "Run `balsa mirror status`, and see `balsa manual mirror/the-report`.",
     }
     /// A mirrored partition has not been up to date for some time. See docs/troubleshooting.md#a-mirror-lags.
     MirrorLagging = "mirror_lagging", WARNING.local() => {
@@ -468,13 +472,13 @@ kinds! {
     /// A mirror cannot continue to copy a partition. See docs/troubleshooting.md#a-mirror-lags.
     MirrorStopped = "mirror_stopped", WARNING.local() => {
         text: "the mirror of {log} has stopped: {detail}",
-        advice: "See docs/mirror.md#when-a-mirror-stops.",
+        advice: "See `balsa manual mirror/when-a-mirror-stops`.",
     }
     /// A node cannot write to the archive, so records accumulate on the local disks. See
     /// docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveFailing = "archive_failing", WARNING.local() => {
         text: "node {node} cannot upload or delete objects of {log}, of which {bytes} bytes are pending: {detail}",
-        advice: "Fix the cause before the disks are full. See docs/archive.md#when-the-store-fails.",
+        advice: "Fix the cause before the disks are full. See `balsa manual archive/when-the-store-fails`.",
     }
     /// Uploads to the archive have not caught up for some time. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveLagging = "archive_lagging", WARNING.local() => {
@@ -484,12 +488,12 @@ kinds! {
     /// A node cannot read from the archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveUnreachable = "archive_unreachable", WARNING.local() => {
         text: "node {node} cannot read archived records: {detail}",
-        advice: "Their readers wait. See docs/archive.md#when-the-store-fails.",
+        advice: "Their readers wait. See `balsa manual archive/when-the-store-fails`.",
     }
     /// An archived object is missing or has changed. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveDamaged = "archive_damaged", WARNING.local() => {
         text: "the archive of {log} is unreadable from offset {start}: {detail}",
-        advice: "Run `balsa verify --archive`. See docs/archive.md#damage.",
+        advice: "Run `balsa verify --archive`. See `balsa manual archive/damage`.",
     }
     /// The objects of a deleted topic are still in the archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
     ArchiveCleanupFailing = "archive_cleanup_failing", NOTE.local() => {

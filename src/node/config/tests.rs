@@ -62,7 +62,7 @@ fn contradictions_are_refused_with_line_key_and_way_out() {
         ("client = \"127.0.0.1:7410\"", "client = \"0.0.0.0:7410\"", "insecure_beyond_loopback = true"),
         ("client = \"127.0.0.1:7410\"", "client = \"localhost\"", "is not a valid listen address"),
         ("node_id = 2", "node_id = 2\nelection_ticks = 2", "line 3: election_ticks = 2 is outside the range 6 to 1000"),
-        ("node_id = 2", "node_id = 2\nlevel_max = 5", "docs/upgrade.md"),
+        ("node_id = 2", "node_id = 2\nlevel_max = 5", "`balsa manual upgrade`"),
         ("node_id = 2", "node_id = 2\ntopic_partitions = 0", "topic_partitions = 0 is outside the range 1 to 10000"),
         ("node_id = 2", "node_id = 2\norigins = [\"*\"]", "invalid web origin"),
         ("node_id = 2", "node_id = 2\ntls = \"on\"", "tls = \"on\" is not a TLS mode; choose off, also or only"),

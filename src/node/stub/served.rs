@@ -26,7 +26,8 @@ impl Served {
     pub async fn among(nodes: u32) -> Served {
         let (node, address) = (StubNode::unfounded().await, ([127, 0, 0, 1], 0).into());
         let (tls, others, origins, names, kafka) = Default::default();
-        let options = ListenerOptions { address, tls, others, origins, read_only_page: false, names, kafka };
+        let options =
+            ListenerOptions { address, tls, others, origins, read_only_page: false, manual: None, names, kafka };
         let clients = Listener::start(options, Arc::default(), &node.log).await.unwrap();
         let peer_server = clients.for_nodes(address).await.unwrap();
         let (address, mut genesis) = (clients.address().to_string(), genesis(nodes, Level::NEWEST));

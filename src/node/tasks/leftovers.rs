@@ -215,7 +215,8 @@ impl Leftovers {
         match move_files(&*self.disk, dir, &kept).await {
             Ok(()) => {
                 warn!(log, "keeping the old files of a recovered partition"; "group" => %group, "in" => %kept.display(),
-                "advice" => "delete them once you have checked the partition; see docs/backup.md#a-partition-without-a-majority")
+                "advice" => "delete them once you have checked the partition; \
+                             see `balsa manual backup/a-partition-without-a-majority`")
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => warn!(log, "cannot move the old files of a recovered partition"; "group" => %group,

@@ -170,7 +170,7 @@ impl Monitor {
     }
 
     fn publish(&self, new: HealthTable) {
-        const ADVICE: &str = "see docs/troubleshooting.md#a-slow-node-or-a-bad-link";
+        const ADVICE: &str = "see `balsa manual troubleshooting/a-slow-node-or-a-bad-link`";
         let (mut old, log) = (lock(&self.shared.health.table), &self.shared.log);
         for (node, slowness) in new.slow.iter().filter(|(node, _)| !old.slow.contains_key(node)) {
             warn!(log, "a node is slow; its leaders move to other nodes"; "slow_node" => %node,

@@ -49,7 +49,7 @@ impl Renewal {
         let certificates = Certificates::new(&options, &files, &at)?;
         if let Some(caution) = &certificates.caution {
             warn!(log, "TLS clients and peers will reject this node's certificate"; "reason" => caution,
-                "advice" => "replace the certificate; see docs/tls.md#changing-certificates");
+                "advice" => "replace the certificate; see `balsa manual tls/changing-certificates`");
         }
         let connector = certificates.connector.clone();
         metrics.certificate_end_ms.set(certificates.end.0);
@@ -105,7 +105,8 @@ impl Renewal {
                 let before = refused.take().filter(|(before, _)| *before == error).map_or(0, |(_, looks)| looks);
                 if before == 1 {
                     warn!(log, "cannot load the new certificates; the old ones stay in use"; "reason" => %error,
-                        "advice" => "correct the files before the node restarts; see docs/tls.md#changing-certificates");
+                        "advice" => "correct the files before the node restarts; \
+                                     see `balsa manual tls/changing-certificates`");
                 }
                 *refused = Some((error, before + 1));
             }
@@ -115,7 +116,7 @@ impl Renewal {
         let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
         if days_left < WARN_DAYS && std::mem::replace(warned_on, today) != today {
             warn!(log, "this node's certificate expires soon"; "days_left" => days_left, "subject" => %self.current().expires_first,
-                "advice" => "renew it; see docs/tls.md#changing-certificates");
+                "advice" => "renew it; see `balsa manual tls/changing-certificates`");
         }
     }
 }

@@ -45,7 +45,8 @@ pub fn start(clock: Clock, dir: &Path, node: &NodeSection, nodes: &[NodeSection]
     let disk = Arc::new(RealDisk::new().expect("threads"));
     let (seed, sizes) = ([node.id as u8; 32], Sizes::default());
     let stores = Some(super::bucket::below(dir.with_file_name("store")));
-    let world = World { disk, stores, clock, seed, observer: None, sizes, level: Level::NEWEST, loops: 1 };
+    let world =
+        World { disk, stores, clock, seed, observer: None, sizes, level: Level::NEWEST, loops: 1, manual: None };
     let (stop, stopped) = oneshot::channel::<()>();
     let shutdown = async move { drop(stopped.await) };
     Running { stop, ended: tokio::spawn(node::run(config, world, silent_logger(), shutdown)) }

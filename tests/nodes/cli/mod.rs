@@ -407,7 +407,15 @@ async fn a_reader_that_goes_away_is_no_error() {
         let servers = cluster.servers().join(",");
         Command::new("bash").arg("-c").arg(script).env("BALSA_SERVERS", servers).output().expect("bash runs")
     };
-    for command in ["read t", "read t --follow", "read t -o json", "--help", "completions bash", "status --watch"] {
+    for command in [
+        "read t",
+        "read t --follow",
+        "read t -o json",
+        "--help",
+        "completions bash",
+        "manual commands",
+        "status --watch",
+    ] {
         let output = piped(command);
         assert_eq!((output.status.code(), said(&output).as_str()), (Some(0), ""), "{command}");
         assert_eq!(printed(&output).lines().count(), 1, "{command}");

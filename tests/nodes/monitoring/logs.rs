@@ -50,12 +50,13 @@ fn every_warning_says_what_to_do_or_where_to_look() {
     let warnings = calls(&source, &["warn!(", "error!(", "crit!("]);
     assert!(warnings.len() > 40, "they are found");
     let advises = |call: &&String| {
-        call.split_once("\"advice\" =>").is_some_and(|(_, advice)| !advice.contains("docs/") || names_a_section(advice))
+        call.split_once("\"advice\" =>")
+            .is_some_and(|(_, advice)| !advice.contains("`balsa manual ") || names_a_section(advice))
     };
     let wrong: Vec<&str> = warnings.iter().filter(|call| !advises(call)).map(String::as_str).collect();
     assert!(
         wrong.is_empty(),
-        "each needs the key \"advice\", and a section that it names must exist:\n{}",
+        "each needs the key \"advice\", which cites a section and not a whole page:\n{}",
         wrong.join("\n")
     );
 

@@ -20,17 +20,13 @@ pub fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("file is readable")
 }
 
-/// Whether the first page of `docs/` that a text names has the section that it names.
+/// Whether a text's first citation of the manual names a section. `tests/pure/tidy/links.rs` checks that it exists.
 pub fn names_a_section(text: &str) -> bool {
-    let place = text.split("docs/").nth(1).and_then(|rest| rest.split([' ', '\n', '"']).next()?.split_once('#'));
-    let Some((page, anchor)) = place else { return false };
-    let page = read(&format!("docs/{page}"));
-    let mut headings = page.lines().filter_map(|line| line.strip_prefix("## "));
-    headings.any(|text| text.to_lowercase().replace(' ', "-").replace('`', "") == anchor)
+    text.split("`balsa manual ").nth(1).and_then(|rest| rest.split('`').next()).is_some_and(|name| name.contains('/'))
 }
 
 #[test]
-fn alerts_are_about_metrics_that_there_are_and_point_to_sections_that_there_are() {
+fn alerts_are_about_metrics_that_there_are_and_cite_a_section() {
     let (alerts, page) = (read("cluster/alerts.yml"), read("docs/reference/metrics.md"));
     let is_known = |name: &str| page.contains(&format!("\n| `{}`", name.trim_end_matches("_bucket")));
     let words = alerts.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

@@ -42,7 +42,7 @@ fn stop_all_and_upgrade(cluster: &mut Cluster, count: usize) {
 
 fn expect_refusal(node: &mut Node, cause: &str) {
     let (code, said) = node.refuses_to_start();
-    assert!(code != 0 && said.contains(cause) && said.contains("docs/upgrade.md"), "{code}: {said}");
+    assert!(code != 0 && said.contains(cause) && said.contains("`balsa manual upgrade`"), "{code}: {said}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

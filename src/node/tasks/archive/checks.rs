@@ -89,7 +89,7 @@ impl ArchiveLeader<'_> {
                 && reader.probe(&page).await.is_err_and(|error| error.is_corruption());
             if is_lost && !self.node.repair_page(&reader, page).await? {
                 warn!(self.node.log, "archived objects are lost, so their records are uploaded again"; "group" => %reader.group,
-                    "advice" => "check the bucket's lifecycle rules; see docs/archive.md#damage");
+                    "advice" => "check the bucket's lifecycle rules; see `balsa manual archive/damage`");
                 self.uploads = Default::default();
                 return self.change(ArchiveCommand::Replace(shorter.map(Into::into))).await;
             }

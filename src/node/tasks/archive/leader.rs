@@ -61,7 +61,8 @@ impl<'a> ArchiveLeader<'a> {
                     failures += 1;
                     if failures == FAILURES_BEFORE_REPORT {
                         warn!(log, "archiving fails, so records stay on the local disks"; "group" => %group,
-                            "reason" => chain(&*error), "advice" => "the node retries; see docs/archive.md#when-the-store-fails");
+                            "reason" => chain(&*error),
+                            "advice" => "the node retries; see `balsa manual archive/when-the-store-fails`");
                     }
                     self.report(|report| report.failure = (failures >= FAILURES_BEFORE_REPORT).then(|| chain(&*error)));
                     if !is_busy {

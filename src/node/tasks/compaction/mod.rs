@@ -124,7 +124,8 @@ impl Schedule {
             Err(Stop::Interrupted) => 1,
             Err(Stop::NoSpace(reason) | Stop::Stuck(reason)) => {
                 warn!(log, "compaction is stuck"; "group" => %group, "reason" => &reason,
-                    "advice" => "the node retries every minute; see docs/troubleshooting.md#compaction-is-stuck");
+                    "advice" => "the node retries every minute; \
+                                 see `balsa manual troubleshooting/compaction-is-stuck`");
                 self.stuck = Some(reason);
                 DELAY_ROUNDS
             }

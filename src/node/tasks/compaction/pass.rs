@@ -195,7 +195,7 @@ impl<'a> Run<'a> {
         }
         if grown > BATCH_BYTES_DEFAULT as u64 {
             warn!(shared.log, "batches have grown in a compaction pass"; "group" => %group, "bytes" => grown,
-                "advice" => "Balsa compresses less well than the producer; see docs/compaction.md#disk-space");
+                "advice" => "Balsa compresses less well than the producer; see `balsa manual compaction/disk-space`");
         }
         self.write(Keep { to: through, ..piece }).await?;
         shared.metrics.compaction.passes.add(1);

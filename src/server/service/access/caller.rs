@@ -72,7 +72,7 @@ pub enum Unproven {
     RemovedCertificate,
     #[error(
         "authentication is required, because this node listens beyond loopback; to add the first user, see \
-         docs/security.md#the-first-administrator"
+         `balsa manual security/the-first-administrator`"
     )]
     BeyondLoopback,
 }

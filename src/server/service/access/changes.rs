@@ -125,7 +125,7 @@ impl AccessControl<'_> {
         if (switches_rest || changes.contains(&AccessChange::SwitchKeys(true))) && !open.is_empty() {
             return Err(Cause::Invalid(format!(
                 "permissions require TLS-only connections between all nodes, or anyone could impersonate a node; \
-                 these nodes still accept plaintext: {}. See docs/tls.md",
+                 these nodes still accept plaintext: {}. See `balsa manual tls`",
                 listed(open)
             ))
             .into());

@@ -42,6 +42,8 @@ pub const TABLE: &[Row] = &[
         &[
             "/",
             "/page/{file}",
+            "/manual/",
+            "/manual/{page}",
             "/healthz",
             "/livez",
             "/livez/serializable_read",

@@ -70,7 +70,7 @@ impl Backups<'_> {
         {
             return Err(Cause::Invalid(format!(
                 "the replicas of {what} have diverged, so it is unavailable; restart their nodes one at a time \
-                 (docs/troubleshooting.md#states-that-differ)"
+                 (`balsa manual troubleshooting/states-that-differ`)"
             ))
             .into());
         }

@@ -114,7 +114,7 @@ impl Clients<'_> {
                 for (name, problem) in budgets.chain(stored.map(|problem| (problem.kind.definition().name, problem))) {
                     if logged.is_due(name) {
                         warn!(service.log(), "clients have exhausted a resource"; "problem" => %problem,
-                            "advice" => "run `balsa clients`; see docs/troubleshooting.md#overload");
+                            "advice" => "run `balsa clients`; see `balsa manual troubleshooting/overload`");
                     }
                 }
             }

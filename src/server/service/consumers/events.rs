@@ -36,11 +36,11 @@ impl Event {
             Event::Left(who) => info!(who.on(&log), "a consumer left its group"),
             Event::FellSilent(who, session_ms) => warn!(who.on(&log), "a consumer group has lost a member";
                 "reason" => format!("no heartbeat for {session_ms} ms"),
-                "advice" => "check that consumer; see docs/troubleshooting.md#consumers-are-behind"),
+                "advice" => "check that consumer; see `balsa manual troubleshooting/consumers-are-behind`"),
             Event::WasLate(who) => warn!(who.on(&log), "a consumer group has lost a member";
                 "reason" => "it did not respond within the rebalance timeout",
                 "advice" => "check that consumer's processing time between polls; see \
-                             docs/troubleshooting.md#consumers-are-behind"),
+                             `balsa manual troubleshooting/consumers-are-behind`"),
             Event::AskedAgain(who) => {
                 info!(who.on(&log), "a consumer group is rebalancing"; "reason" => "a member requested it")
             }
@@ -86,7 +86,7 @@ mod tests {
         let who = || Who { member: "m".into(), client: "c".into(), host: "h".into() };
         let (group, member) = ("consumer_group: g", "consumer_group: g, member: m, client: c, host: h");
         let (lost, see) =
-            ("WARN a consumer group has lost a member", "see docs/troubleshooting.md#consumers-are-behind");
+            ("WARN a consumer group has lost a member", "see `balsa manual troubleshooting/consumers-are-behind`");
         let rebalances = "INFO a consumer group is rebalancing";
         for (event, line) in [
             (Event::Came(who()), format!("INFO a consumer joined its group; rebalancing, {member}")),

@@ -173,7 +173,7 @@ impl GroupShard {
         self.ticks += 1;
         if self.ticks > self.quiet_until && std::mem::take(&mut self.is_full) {
             warn!(log, "refusing consumer group requests"; "reason" => %GroupError::Full(consumers.limit_bytes() as u64),
-                "advice" => "`balsa consumers list` shows the groups; see docs/limits.md#groups-of-consumers");
+                "advice" => "`balsa consumers list` shows the groups; see `balsa manual limits/groups-of-consumers`");
             self.quiet_until = self.ticks + WARN_TICKS;
         }
         if self.ticks.is_multiple_of(LOOK_TICKS) {

@@ -65,7 +65,8 @@ impl Monitoring<'_> {
         if self.state.refused_clients.is_due(&format!("{host} {client}")) {
             warn!(self.service.log(), "refused a request from a Kafka client"; "client" => client,
                 "host" => host, "request" => request,
-                "reason" => %reason, "advice" => "change that client or its settings; see docs/kafka.md#what-differs-from-kafka");
+                "reason" => %reason, "advice" => "change that client or its settings; \
+                                                  see `balsa manual kafka/what-differs-from-kafka`");
         }
     }
 }

@@ -51,7 +51,8 @@ impl WorkQueues<'_> {
         {
             warn!(self.service.log(), "cannot write dead letters; retrying"; "group" => %leadership.group,
                 "share_group" => &**group,
-                "reason" => %error, "advice" => "check the group's dead-letter topic; see docs/queues.md#dead-letters");
+                "reason" => %error, "advice" => "check the group's dead-letter topic; \
+                                                 see `balsa manual queues/dead-letters`");
         }
         tokio::time::sleep(RETRY).await;
     }

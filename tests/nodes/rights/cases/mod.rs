@@ -148,10 +148,11 @@ fn outcome_of_status(status: u16) -> Outcome {
 /// What everybody may ask.
 fn open() -> Vec<Case> {
     let paths = ["/", "/healthz", "/livez", "/livez/serializable_read", "/readyz", "/readyz/{check}", "/health"];
-    let pages = paths.into_iter().chain(["/metrics", "/version", "/sign-on", "/page/{file}"]).map(|path| {
+    let more = ["/metrics", "/version", "/sign-on", "/page/{file}", "/manual/", "/manual/{page}"];
+    let pages = paths.into_iter().chain(more).map(|path| {
         Request::new(path, String::new(), move |caller| async move {
-            let (status, text) =
-                caller.http(&path.replace("{check}", "linearizable_read").replace("{file}", "main.js"), None).await;
+            let path = path.replace("{check}", "linearizable_read").replace("{file}", "main.js");
+            let (status, text) = caller.http(&path.replace("{page}", "tutorial"), None).await;
             (if status == 200 { Outcome::Served } else { Outcome::Failed }, text)
         })
     });
