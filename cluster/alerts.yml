@@ -110,7 +110,7 @@ groups:
           summary: "{{ $value }} partitions would not survive the loss of zone {{ $labels.zone }}"
           description: >-
             Run balsa status to name them. Unless they are being moved, add nodes in other zones, or use 3 or 5 replicas. See
-            `balsa manual zones/checking-the-spread`
+            `balsa manual nodes/checking-the-spread`
 
       - alert: BalsaFollowerBehind
         expr: balsa_follower_lag_entries > 10000

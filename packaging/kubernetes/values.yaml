@@ -27,7 +27,7 @@ adminSecret: ""
 # For an existing cluster that served clients without a login: confirms that you have run `balsa rights on`.
 permissionsOn: false
 
-# Gives the nodes a token with which they can fetch the keys of service accounts. See docs/reference/identity-providers.md.
+# Gives the nodes a token with which they can fetch the keys of service accounts. See docs/identity-providers.md.
 serviceAccountToken: false
 
 # More top-level lines for the configuration of all nodes.

@@ -179,7 +179,7 @@ async fn serve(mut config: NodeConfig, threads: Threads, parent: Option<Parent>)
     let (logger, flush) = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
         warn!(logger, "the data directory is on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
-            "advice" => "choose a data_dir on a local disk; see `balsa manual running/what-a-node-needs`");
+            "advice" => "choose a data_dir on a local disk; see `balsa manual production/what-a-node-needs`");
     }
     keep_private(&config.data_dir, &logger);
     lift_file_size(&config)?;

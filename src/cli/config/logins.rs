@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Every node that has run at this level has refused such clients already.
 const LEVEL_OF_CLOSED_LISTENERS: Level = Level(7);
 const TIMEOUT: Duration = Duration::from_secs(3);
-const CHOICES: &str = "turn permissions on (`balsa manual security/switching-rights-on`), or set \
+const CHOICES: &str = "turn permissions on (`balsa manual security/switching-permissions-on`), or set \
      insecure_beyond_loopback = true if the network is trusted";
 
 impl Findings {

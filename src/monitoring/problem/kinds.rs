@@ -158,7 +158,7 @@ kinds! {
         text: "permissions are off, but nodes listen beyond loopback: every client that they serve has full access; \
                see `balsa manual security`",
     }
-    /// Only some nodes have a named listener. See docs/reference/configuration.md#named-listeners.
+    /// Only some nodes have a named listener. See docs/production.md#named-listeners.
     ListenerMissing = "listener_missing", WARNING => {
         text: "the listener {detail} is missing on these nodes, so its Kafka clients cannot use what they lead: {nodes}",
         advice: "Add the [listeners.NAME] section to their configuration, and restart them.",
@@ -175,7 +175,7 @@ kinds! {
         text: "another cluster answers at {detail}, which a node advertises, so clients are not sent there",
         advice: "Stop the old nodes, or advertise other addresses. For a drill, restore without --config.",
     }
-    /// Two nodes advertise the same address for a named listener. See docs/reference/configuration.md#named-listeners.
+    /// Two nodes advertise the same address for a named listener. See docs/production.md#named-listeners.
     ListenerShared = "listener_shared", NOTE.local() => {
         text: "node {node} and another advertise the same address for the listener {detail}, so its Kafka clients cannot \
                find the leaders; they need another `advertise`, or `one_address`",
@@ -214,39 +214,39 @@ kinds! {
         doubtful_text: Some("{count} of {total} partitions have a replica that this node cannot reach"),
     }
     /// Too few replicas of a partition are running to elect a leader. See
-    /// docs/backup.md#a-partition-without-a-majority.
+    /// docs/recovery.md#a-partition-without-a-majority.
     NoMajority = "no_majority", CRITICAL => {
         text: "{log} has no majority without its replicas on nodes {nodes}: start these nodes with their data \
                directories; if the data is lost, `balsa partition recover {log}` recovers from the remaining \
                replicas",
         doubtful_text: Some("{log} has no majority without nodes {nodes}, which this node cannot reach"),
     }
-    /// New replicas are copying the logs of partitions that move to other nodes. See docs/reference/placement.md#moves.
+    /// New replicas are copying the logs of partitions that move to other nodes. See docs/nodes.md#moves.
     PartitionsMoving = "partitions_moving", WARNING => {
         text: "{count} of {total} partitions are being reassigned",
         advice: MOVING,
     }
-    /// An operator has limited the rate at which new replicas copy their logs. See docs/reference/placement.md#moves.
+    /// An operator has limited the rate at which new replicas copy their logs. See docs/nodes.md#moves.
     CopiesThrottled = "copies_throttled", NOTE => {
         text: "each node copies at most {bytes} bytes per second to new replicas; `balsa partition throttle` changes that",
     }
-    /// New replicas are copying the cluster metadata. See docs/reference/placement.md#moves.
+    /// New replicas are copying the cluster metadata. See docs/nodes.md#moves.
     MetadataMoving = "metadata_moving", WARNING => {
         text: "the replicas of the cluster metadata are being reassigned",
         advice: MOVING,
     }
-    /// A move waits for a node that cannot be reached. See docs/reference/placement.md#moves.
+    /// A move waits for a node that cannot be reached. See docs/nodes.md#moves.
     MoveTargetUnreachable = "move_target_unreachable", WARNING => {
         text: "the reassignment of {log} waits for node {node}, which is unreachable",
         advice: MOVE_BLOCKED,
         doubtful_text: Some("the reassignment of {log} needs node {node}, which this node cannot reach"),
     }
-    /// A move waits for a node that was declared lost. See docs/reference/placement.md#moves.
+    /// A move waits for a node that was declared lost. See docs/nodes.md#moves.
     MoveTargetLost = "move_target_lost", WARNING => {
         text: "the reassignment of {log} waits for node {node}, which was declared lost",
         advice: MOVE_BLOCKED,
     }
-    /// A move waits for a node whose disk is full. See docs/reference/placement.md#moves.
+    /// A move waits for a node whose disk is full. See docs/nodes.md#moves.
     MoveTargetFull = "move_target_full", WARNING => {
         text: "the reassignment of {log} waits for node {node}, whose disk is full",
         advice: MOVE_BLOCKED,
@@ -262,19 +262,19 @@ kinds! {
         advice: "Free disk space on another node, or add a node.",
     }
     /// The loss of one zone would leave partitions or the cluster metadata without a majority. See
-    /// docs/zones.md#checking-the-spread.
+    /// docs/nodes.md#checking-the-spread.
     DependsOnZone = "depends_on_zone", WARNING => {
         text: "{detail} would not survive the loss of zone {zone}",
         advice: "The cluster spreads replicas by itself. If this lasts, add nodes in other zones, or use 3 or 5 \
-                 replicas. See `balsa manual zones/checking-the-spread`.",
+                 replicas. See `balsa manual nodes/checking-the-spread`.",
     }
-    /// The cluster uses zones, but has too few to survive the loss of one. See docs/zones.md#checking-the-spread.
+    /// The cluster uses zones, but has too few to survive the loss of one. See docs/nodes.md#checking-the-spread.
     TooFewZones = "too_few_zones", WARNING => {
         text: "surviving the loss of a zone takes three zones, but replicas can be placed only in {detail}",
         advice: "Add nodes in another zone. A cluster that is meant to run in one zone should set none.",
     }
     /// Only some nodes have a zone, so the cluster may not survive the loss of one. See
-    /// docs/zones.md#checking-the-spread.
+    /// docs/nodes.md#checking-the-spread.
     NodesWithoutZone = "nodes_without_zone", WARNING => {
         text: "the cluster uses zones, but these nodes have none: {nodes}",
         advice: "Set `zone` in their configuration files, and restart them one at a time.",
@@ -284,7 +284,7 @@ kinds! {
         text: "node {node} needs new certificate files before it is restarted: {detail}",
     }
     /// A node cannot fetch the signing keys of an identity provider, and keeps using the last ones. Check the provider,
-    /// and the node's route to it. See docs/reference/identity-providers.md#keys.
+    /// and the node's route to it. See docs/identity-providers.md#signing-keys.
     IssuerUnavailable = "issuer_unavailable", WARNING.local() => {
         text: "node {node} cannot update the keys of issuer {detail}",
         advice: "Check the identity provider. Local users and tokens with known keys keep working.",
@@ -332,7 +332,7 @@ kinds! {
                and run `balsa recover`",
     }
     /// Replicas have committed different entries after a node started from an older copy of its data directory. This
-    /// needs a recovery. See docs/reference/failures.md#an-undetected-older-copy.
+    /// needs a recovery. See docs/troubleshooting.md#an-undetected-older-copy.
     LogForked = "log_forked", CRITICAL.local() => {
         text: "{log} has forked: node {node} has committed entries that its leader, node {peer}, lacks",
         advice: "Keep the data directories of all nodes, and see \
@@ -384,7 +384,7 @@ kinds! {
         advice: "The partition grows until the pass continues. See `balsa manual troubleshooting/compaction-is-stuck`.",
     }
     /// A record from before the topic had its index is not in the partition of its key. Name the producers'
-    /// partitioner, or copy the topic. See docs/reference/records-by-key.md#adding-an-index.
+    /// partitioner, or copy the topic. See docs/records-by-key.md#adding-an-index.
     IndexUnusable = "index_unusable", WARNING => {
         text: "the key index of {log} answers no lookups: {detail}",
         advice: "Name the producers' partitioner with `balsa topic alter --index`, or remove the index with --no-index.",
@@ -430,11 +430,11 @@ kinds! {
                  See `balsa manual queues/permissions`.",
     }
     /// A Protobuf schema is stored with its nested messages numbered differently from how Java clients number them. See
-    /// docs/schemas/protobuf.md#message-indexes.
+    /// docs/schema-formats.md#message-indexes.
     SchemaIndexesDiffer = "schema_indexes_differ", NOTE => {
         text: "Java consumers may read a nested Protobuf message as another one, in these schemas from 0.4.0: {detail}",
         advice: "Run `balsa schema delete SUBJECT VERSION`, and register the schema again. \
-                 See `balsa manual protobuf/message-indexes`.",
+                 See `balsa manual schema-formats/message-indexes`.",
     }
     /// The locks and acknowledgements of a work queue take far more space in a partition than its records. See
     /// docs/queues.md#retention.

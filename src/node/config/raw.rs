@@ -25,7 +25,7 @@ pub(super) struct Raw {
     /// The addresses on which the node accepts connections. Required.
     pub listen: RawListen,
     /// A further client port, for clients that reach the nodes under other addresses, like Kafka's
-    /// `advertised.listeners`. Give all nodes the same names. See docs/reference/configuration.md#named-listeners.
+    /// `advertised.listeners`. Give all nodes the same names. See docs/production.md#named-listeners.
     /// Default: none.
     #[serde(default)]
     pub listeners: BTreeMap<String, RawListener>,
@@ -56,7 +56,7 @@ pub(super) struct Raw {
     /// after a random time between this and twice this. Other timeouts between nodes grow with it.
     pub election_ticks: Option<Spanned<u32>>,
     /// The number of threads for requests and Raft, from 1 to 64. `balsa start --threads` overrides it. See
-    /// docs/reference/configuration.md#threads. Default: one per core, up to 8; 1 on two cores.
+    /// docs/production.md#threads. Default: one per core, up to 8; 1 on two cores.
     pub threads: Option<Spanned<i64>>,
     /// With less free space than this, the disk counts as full. See docs/troubleshooting.md#a-full-disk.
     pub reserve_bytes: Option<u64>,
@@ -76,17 +76,17 @@ pub(super) struct Raw {
     #[serde(default)]
     pub one_address: bool,
     /// A list of web origins, such as `https://console.example.org`, whose pages may send requests to the node. See
-    /// docs/reference/security.md#pages-in-browsers. Default: none.
+    /// docs/security.md#pages-in-browsers. Default: none.
     pub origins: Option<Spanned<Vec<String>>>,
     /// A list of further host names under which the node serves HTTP without TLS. `BALSA_HOST_NAMES` adds more,
-    /// separated by commas. See docs/reference/security.md#pages-in-browsers. Default: none.
+    /// separated by commas. See docs/security.md#pages-in-browsers. Default: none.
     #[serde(default)]
     pub host_names: Vec<String>,
     /// The web console offers no actions, and no web page can open a WebSocket. Programs can still append over HTTP.
     #[serde(default)]
     pub read_only_page: bool,
     /// For identity providers that require a token before they return their keys: a table from the provider's origin to
-    /// the file with that token. See docs/reference/identity-providers.md#kubernetes. Default: none.
+    /// the file with that token. See docs/identity-providers.md#kubernetes. Default: none.
     #[serde(default)]
     pub issuer_token_files: BTreeMap<String, PathBuf>,
     /// Whether clients, including health probes, use TLS: `off`, `also` (TLS or plaintext) or `only`. See docs/tls.md.
@@ -96,7 +96,7 @@ pub(super) struct Raw {
     /// With `tls_clients_ca`, whether a client's certificate is `required` or `optional`. Default: `required`.
     pub tls_clients_certificate: Option<Spanned<String>>,
     /// With `tls_clients_ca`, a list of rules that map a client's certificate to a user. See
-    /// docs/reference/security.md#authentication. Default: the common name is the user.
+    /// docs/security.md#authentication. Default: the common name is the user.
     pub tls_clients_names: Option<Spanned<Vec<String>>>,
     /// A PEM file with the node's certificate and its intermediates, in any order. TLS needs it. Default: none.
     pub tls_certificate: Option<Spanned<PathBuf>>,

@@ -216,7 +216,7 @@ impl Leftovers {
             Ok(()) => {
                 warn!(log, "keeping the old files of a recovered partition"; "group" => %group, "in" => %kept.display(),
                 "advice" => "delete them once you have checked the partition; \
-                             see `balsa manual backup/a-partition-without-a-majority`")
+                             see `balsa manual recovery/a-partition-without-a-majority`")
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => warn!(log, "cannot move the old files of a recovered partition"; "group" => %group,

@@ -111,7 +111,7 @@ impl PartitionRecoverer {
             let reason = chain(&*failure);
             if reason != logged {
                 warn!(self.log, "cannot complete the unsafe recovery of a partition yet"; "partition" => &name, "reason" => &reason,
-                    "advice" => "the node keeps retrying; see `balsa manual backup/a-partition-without-a-majority`");
+                    "advice" => "the node keeps retrying; see `balsa manual recovery/a-partition-without-a-majority`");
                 logged = reason;
             }
             backoff.wait().await;

@@ -139,7 +139,7 @@ impl Decoder {
             if self.doubted.len() < WARNINGS_MAX as usize && self.doubted.insert(message.clone()) {
                 eprintln!(
                     "balsa: warning: records of schema {id} are shown as {message}, but may be {other}: clients count nested \
-                     messages after a map field differently (`balsa manual protobuf/message-indexes`)"
+                     messages after a map field differently (`balsa manual schema-formats/message-indexes`)"
                 );
             }
         }

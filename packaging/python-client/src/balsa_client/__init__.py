@@ -3,7 +3,7 @@
     with Client("127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420") as client:
         client.put("names", "ada", "user-17", if_absent=True)
 
-Only the names below are public. `balsa manual reference/python` describes them.
+Only the names below are public. `balsa manual python` describes them.
 """
 
 from .client import Client

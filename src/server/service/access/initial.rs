@@ -26,7 +26,7 @@ impl AccessControl<'_> {
         }
         if !self.all_rights_are_on() {
             warn!(self.guard.log, "permissions are off: initial_administrator is ignored, because this cluster has had users";
-                "advice" => "run `balsa rights on`; see `balsa manual security/switching-rights-on`");
+                "advice" => "run `balsa rights on`; see `balsa manual security/switching-permissions-on`");
         }
     }
 

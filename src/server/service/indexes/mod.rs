@@ -107,7 +107,7 @@ impl Indexes<'_> {
             Some(IndexCheck::Pending) => Err(Cause::NotIndexedYet { what: format!("topic {topic:?}") }),
             Some(IndexCheck::Misplaced { partition, offset }) => Err(Cause::Invalid(format!(
                 "the index of topic {topic:?} cannot be used, because the key at offset {offset} of partition {partition} \
-                 belongs to another partition; see `balsa manual reference/records-by-key/adding-an-index`"
+                 belongs to another partition; see `balsa manual records-by-key/adding-an-index`"
             ))),
         }
     }
