@@ -118,7 +118,7 @@ struct Settings {
     #[arg(long, value_name = "FILE")]
     ca: Option<String>,
     #[arg(long, value_name = "ID", hide_short_help = true)]
-    #[arg(long_help = "Offer single sign-on in the web page, as this public client")]
+    #[arg(long_help = "Offer single sign-on in the web console, as this public client")]
     page_client_id: Option<String>,
     #[arg(long, value_name = "SECRET", hide_short_help = true)]
     #[arg(long_help = "For providers that want one from a public client, as Google does. Anybody can read it")]

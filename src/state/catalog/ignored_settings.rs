@@ -15,7 +15,7 @@ pub fn why_ignored(name: &str) -> Option<&'static str> {
             "batches are stored as the producer compressed them"
         }
         "remote.copy.lag.bytes" | "remote.copy.lag.ms" => "uploads are not delayed",
-        "remote.log.delete.on.disable" => "turning uploads off deletes nothing",
+        "remote.log.delete.on.disable" => "it only lets Kafka's clients turn uploads off, which deletes nothing",
         "leader.replication.throttled.replicas" | "follower.replication.throttled.replicas" => {
             "use `balsa partition throttle`"
         }
