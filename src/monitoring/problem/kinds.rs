@@ -88,35 +88,40 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// The responding node cannot tell whether the other nodes are down or it is cut off itself. What it shows is old,
-    /// and the other problems that it reports may be its own. See docs/troubleshooting.md#a-lost-node.
+    /// The responding node cannot reach a majority of the nodes that vote on the cluster metadata. It cannot tell
+    /// whether they are down or it is cut off itself. Its information is old, and the other problems that it reports
+    /// may affect only itself. See docs/troubleshooting.md#a-lost-node.
     NodeInMinority = "node_in_minority", CRITICAL.public() => {
         text: "node {node} reaches no majority, and may be the one that is cut off; its figures are at least {age} old",
         advice: ASK_ANOTHER_NODE,
     }
-    /// A node is down, or the responding node cannot reach it. See docs/troubleshooting.md#a-lost-node.
+    /// A node is down, or the responding node cannot reach it. Start it, and stop no other node meanwhile. See
+    /// docs/troubleshooting.md#a-lost-node.
     NodeUnreachable = "node_unreachable", WARNING.public() => {
         text: "node {node} is unreachable from node {peer}",
         doubtful_text: Some("node {node} is unreachable from node {peer}"),
         advice: "Check its log and start it; it catches up automatically. If its disk is lost, run `balsa node \
                  replace`.",
     }
-    /// The free space on a node's disk has fallen below its reserve. See docs/troubleshooting.md#a-full-disk.
+    /// A node's disk has less than `reserve_bytes` free, or a write has found no space. See
+    /// docs/troubleshooting.md#a-full-disk.
     DiskFull = "disk_full", CRITICAL.public() => {
         text: "the disk of node {node} is full (free space is below the reserve); free some space or delete topics",
         advice: "`balsa topic trim` and `balsa topic delete` work on a full disk. Appends resume automatically.",
     }
-    /// A node's disk has stopped completing writes. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
+    /// A sync of a node's journal has not returned, or a read or write of a segment file has been running for 3 s. See
+    /// docs/troubleshooting.md#a-slow-or-hanging-disk.
     DiskHangs = "disk_hangs", WARNING.public() => {
         text: "the disk of node {node} hangs; other nodes lead where they can",
         advice: DEGRADED,
     }
-    /// A node's disk takes long to sync. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
+    /// A node's disk takes 400 ms or more to sync, but the node is not so much slower than the others that its leaders
+    /// move. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     DiskSlow = "disk_slow", NOTE.public() => {
         text: "disk syncs take {count} ms on node {node}; its leaders move only if a majority stays much faster",
     }
-    /// A node is so slow that the cluster has moved its leaders to other nodes. See
-    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
+    /// A node syncs or responds several times more slowly than the others, so the cluster moves its leaders to other
+    /// nodes. It still votes. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     NodeSlow = "node_slow", WARNING => {
         text: "node {node} is slow: {detail}; it is demoted, so other nodes lead where they can",
         advice: DEGRADED,
@@ -126,12 +131,14 @@ kinds! {
     NodeRecovering = "node_recovering", NOTE.public() => {
         text: "node {node} was slow; its leaders return if it stays healthy",
     }
-    /// An operator has asked that a node lead no partitions. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
+    /// An operator has run `balsa node demote`, so the node leads a partition only if no other node can. See
+    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     NodeDemoted = "node_demoted", NOTE.public() => {
         text: "node {node} is demoted, and leads only where no other node can; end that with `balsa node demote \
                {node} --undo`",
     }
-    /// Two running nodes cannot reach each other. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.
+    /// Two running nodes cannot reach each other directly. A third node reaches both, and relays their messages. See
+    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
     LinkCut = "link_cut", WARNING.public() => {
         text: "the link between nodes {node} and {peer} is cut; both are running, and other nodes lead where they can",
         advice: DEGRADED,
@@ -153,24 +160,24 @@ kinds! {
     LinkRecovering = "link_recovering", NOTE.public() => {
         text: "the link between nodes {node} and {peer} was bad; their leaders return if it stays healthy",
     }
-    /// Other machines can connect to the cluster, and access control is off. See docs/security.md.
+    /// A node accepts clients from other machines, and permissions are not fully turned on. See docs/security.md.
     PermissionsOff = "permissions_off", NOTE.local() => {
         text: "permissions are off, but nodes listen beyond loopback: every client that they serve has full access; \
                see `balsa manual security`",
     }
-    /// Only some nodes have a named listener. See docs/production.md#named-listeners.
+    /// Some nodes have a named listener, and the listed nodes lack it. See docs/production.md#named-listeners.
     ListenerMissing = "listener_missing", WARNING => {
         text: "the listener {detail} is missing on these nodes, so its Kafka clients cannot use what they lead: {nodes}",
         advice: "Add the [listeners.NAME] section to their configuration, and restart them.",
     }
-    /// Nothing answers at an address that a node advertises to clients. See
-    /// docs/troubleshooting.md#a-slow-node-or-a-bad-link.
+    /// The nodes cannot connect to an address that one node advertises to clients, although the same listener works on
+    /// another node. Open the firewall, or correct the address.
     ClientPortClosed = "client_port_closed", WARNING.public() => {
         text: "no node can connect to a client address of node {node}; it leads only where no other node can",
         advice: "Check its firewall, and the address that it advertises.",
     }
-    /// The cluster that this one was restored from still answers at an address that a node advertises. See
-    /// docs/backup.md.
+    /// A node of another cluster answers at an address that a node of this cluster advertises. Usually this cluster was
+    /// restored from a backup, and the old one still runs. See docs/recovery.md#restoring-a-cluster.
     AddressTaken = "address_taken", CRITICAL => {
         text: "another cluster answers at {detail}, which a node advertises, so clients are not sent there",
         advice: "Stop the old nodes, or advertise other addresses. For a drill, restore without --config.",
@@ -180,7 +187,8 @@ kinds! {
         text: "node {node} and another advertise the same address for the listener {detail}, so its Kafka clients cannot \
                find the leaders; they need another `advertise`, or `one_address`",
     }
-    /// A node's certificate expires soon. See docs/tls.md#changing-certificates.
+    /// A node's certificate expires in less than 14 days. Replace its certificate files. See
+    /// docs/tls.md#changing-certificates.
     CertificateExpiring = "certificate_expiring", NOTE.local() => {
         text: "the certificate of node {node} expires in {age}; see `balsa manual tls/changing-certificates`",
     }
@@ -199,7 +207,7 @@ kinds! {
                  depend on it.",
         doubtful_text: Some("the cluster metadata has no leader that this node reaches"),
     }
-    /// Some partitions have no leader. A new partition has 10 s for its first election before it counts. See
+    /// Some partitions have no leader. A new partition is reported only if its first election takes over 10 s. See
     /// docs/troubleshooting.md#a-lost-node.
     PartitionsLeaderless = "partitions_leaderless", CRITICAL => {
         text: "{count} of {total} partitions have no leader",
@@ -207,14 +215,14 @@ kinds! {
                  down.",
         doubtful_text: Some("{count} of {total} partitions have no leader that this node reaches"),
     }
-    /// Some partitions have a replica on a node that is down. See docs/troubleshooting.md#a-lost-node.
+    /// Some partitions have a replica on a node that is down. Start that node. See docs/troubleshooting.md#a-lost-node.
     UnderReplicated = "under_replicated", WARNING => {
         text: "{count} of {total} partitions have a replica that is down",
         advice: "Another failure may make them unavailable. Do not stop another node.",
         doubtful_text: Some("{count} of {total} partitions have a replica that this node cannot reach"),
     }
-    /// Too few replicas of a partition are running to elect a leader. See
-    /// docs/recovery.md#a-partition-without-a-majority.
+    /// At least half of a partition's voting replicas are on nodes that are down or were declared lost, so it cannot
+    /// elect a leader. See docs/recovery.md#a-partition-without-a-majority.
     NoMajority = "no_majority", CRITICAL => {
         text: "{log} has no majority without its replicas on nodes {nodes}: start these nodes with their data \
                directories; if the data is lost, `balsa partition recover {log}` recovers from the remaining \
@@ -226,7 +234,8 @@ kinds! {
         text: "{count} of {total} partitions are being reassigned",
         advice: MOVING,
     }
-    /// An operator has limited the rate at which new replicas copy their logs. See docs/nodes.md#moves.
+    /// Partitions are moving, and an operator has limited the rate at which their new replicas copy the logs. See
+    /// docs/nodes.md#moves.
     CopiesThrottled = "copies_throttled", NOTE => {
         text: "each node copies at most {bytes} bytes per second to new replicas; `balsa partition throttle` changes that",
     }
@@ -251,24 +260,28 @@ kinds! {
         text: "the reassignment of {log} waits for node {node}, whose disk is full",
         advice: MOVE_BLOCKED,
     }
-    /// The cluster has too few available nodes for a partition's replication factor. See docs/nodes.md.
+    /// A partition has fewer replicas than its replication factor, or has one on a node that is being drained or
+    /// removed. No other running node can take a replica of it. See docs/nodes.md#the-replication-factor.
     NoNodeForReplica = "no_node_for_replica", WARNING => {
         text: "{log} needs another replica, but no other node is available: start or add a node, or lower the \
                replication factor with `balsa topic alter {topic} --replication N`",
     }
-    /// No node has the disk space for a replica that a partition needs. See docs/nodes.md.
+    /// A partition has fewer replicas than its replication factor, or has one on a node that is being drained or
+    /// removed. The nodes that could take a replica lack the disk space for it. Free space, add a node, or lower the
+    /// replication factor. See docs/nodes.md#the-replication-factor.
     NoSpaceForReplica = "no_space_for_replica", WARNING => {
         text: "{log} needs another replica, but no other node has {bytes} bytes of disk space for it",
         advice: "Free disk space on another node, or add a node.",
     }
-    /// The loss of one zone would leave partitions or the cluster metadata without a majority. See
-    /// docs/nodes.md#checking-the-spread.
+    /// The loss of one zone would leave partitions or the cluster metadata without a majority. Topics with a single
+    /// replica do not count. See docs/nodes.md#checking-the-spread.
     DependsOnZone = "depends_on_zone", WARNING => {
         text: "{detail} would not survive the loss of zone {zone}",
         advice: "The cluster spreads replicas by itself. If this lasts, add nodes in other zones, or use 3 or 5 \
                  replicas. See `balsa manual nodes/checking-the-spread`.",
     }
-    /// The cluster uses zones, but has too few to survive the loss of one. See docs/nodes.md#checking-the-spread.
+    /// The cluster uses zones, but the nodes that can take replicas are in fewer than three, so it may not survive the
+    /// loss of one. See docs/nodes.md#checking-the-spread.
     TooFewZones = "too_few_zones", WARNING => {
         text: "surviving the loss of a zone takes three zones, but replicas can be placed only in {detail}",
         advice: "Add nodes in another zone. A cluster that is meant to run in one zone should set none.",
@@ -279,7 +292,8 @@ kinds! {
         text: "the cluster uses zones, but these nodes have none: {nodes}",
         advice: "Set `zone` in their configuration files, and restart them one at a time.",
     }
-    /// A node's certificate files must be replaced before its next restart. See docs/tls.md#changing-certificates.
+    /// A node's certificate has expired, or the node cannot load its changed certificate files and still uses the old
+    /// ones. Replace the files before you restart the node. See docs/tls.md#changing-certificates.
     CertificateUnusable = "certificate_unusable", WARNING => {
         text: "node {node} needs new certificate files before it is restarted: {detail}",
     }
@@ -307,13 +321,15 @@ kinds! {
         text: "node {node} has lost log entries of the cluster metadata: {detail}",
         advice: LOST,
     }
-    /// A node cannot open a damaged replica. The node's other replicas still serve. See docs/troubleshooting.md#damage.
+    /// A node cannot open its damaged replica of a partition that has at least three replicas, so the cluster can
+    /// rebuild it from the others. The node's replicas of other partitions still serve. See
+    /// docs/troubleshooting.md#damage.
     ReplicaDamaged = "replica_damaged", WARNING.local() => {
         text: "node {node} cannot open its replica of {log} ({detail}); it is rebuilt if the other replicas are a \
                majority",
     }
-    /// A node cannot open a damaged replica, and cannot rebuild it by itself. The node's other replicas still serve.
-    /// See docs/troubleshooting.md#damage.
+    /// A node cannot open its damaged replica of a partition that has only one or two replicas, so no majority remains
+    /// to rebuild it. The node's replicas of other partitions still serve. See docs/troubleshooting.md#damage.
     ReplicaNeedsRecovery = "replica_needs_recovery", WARNING.local() => {
         text: "node {node} cannot open its replica of {log} ({detail}); put its files back and restart the node, or \
                run `balsa partition recover {log}`",
@@ -338,7 +354,7 @@ kinds! {
         advice: "Keep the data directories of all nodes, and see \
                  `balsa manual troubleshooting/an-older-copy-of-a-directory`.",
     }
-    /// One replica has computed another state from the log than the majority has. See
+    /// A replica has computed a state from the log that differs from the majority's. See
     /// docs/troubleshooting.md#states-that-differ.
     ReplicaDiverged = "replica_diverged", WARNING.local() => {
         text: "node {node} took its replica of {log} offline: its state diverged from the majority's at log index \
@@ -346,8 +362,8 @@ kinds! {
         advice: "The replica is rebuilt. Do not stop another node until then, and test that machine's memory.",
         lists_all_partitions: true,
     }
-    /// Two replicas have computed different states from the log, and it is unknown which is right. See
-    /// docs/troubleshooting.md#states-that-differ.
+    /// Two replicas have computed different states from the log, and it is unknown which is right. Both still serve.
+    /// See docs/troubleshooting.md#states-that-differ.
     StateMismatch = "state_mismatch", CRITICAL.local() => {
         text: "the state of {log} differs between nodes {node} and {peer}, and no third replica can break the tie",
         advice: "Start the nodes that are down. If that does not resolve it, stop the node that you do not trust.",
@@ -367,13 +383,13 @@ kinds! {
                report this, then empty `evidence/` in its data directory",
         lists_all_partitions: true,
     }
-    /// Consumer groups and their offsets are near their size limit. Delete groups, or commit shorter metadata. See
-    /// docs/reference/limits.md#groups-of-consumers.
+    /// The consumer groups that are in use take over 90% of the space for groups and their offsets. Delete groups, or
+    /// commit shorter metadata. See docs/reference/limits.md#groups-of-consumers.
     ConsumerGroupsNearlyFull = "consumer_groups_nearly_full", WARNING.local() => {
         text: "consumer group storage is nearly full, and new groups will be rejected; free space with `balsa \
                consumers delete`",
     }
-    /// The etcd keys are near their quota. See docs/keys.md#quota.
+    /// The keys in the key-value store take over 90% of their quota. See docs/keys.md#quota.
     KeysNearlyFull = "keys_nearly_full", WARNING.local() => {
         text: "the keys use over 90% of their quota, at which puts fail; delete keys, or raise it with `balsa kv \
                quota`",
@@ -383,8 +399,8 @@ kinds! {
         text: "compaction of {log} is stuck on node {node}: {detail}",
         advice: "The partition grows until the pass continues. See `balsa manual troubleshooting/compaction-is-stuck`.",
     }
-    /// A record from before the topic had its index is not in the partition of its key. Name the producers'
-    /// partitioner, or copy the topic. See docs/records-by-key.md#adding-an-index.
+    /// A record that was appended before the topic got its key index is not in the partition to which its key belongs.
+    /// Name the producers' partitioner, or copy the topic. See docs/records-by-key.md#adding-an-index.
     IndexUnusable = "index_unusable", WARNING => {
         text: "the key index of {log} answers no lookups: {detail}",
         advice: "Name the producers' partitioner with `balsa topic alter --index`, or remove the index with --no-index.",
@@ -407,13 +423,14 @@ kinds! {
         advice: "Requeue or discard them before retention deletes their records. \
                  See `balsa manual queues/failed-jobs`.",
     }
-    /// A work queue is so full of failed jobs that it delivers no more. See docs/queues.md#failed-jobs.
+    /// A work queue is so full of failed jobs that it delivers no more. Requeue or discard them. See
+    /// docs/queues.md#failed-jobs.
     QueueStopped = "queue_stopped", CRITICAL.local() => {
         text: "share group {detail} gets no more jobs from {log}, because its queue is full of failed ones",
         advice: "Run `balsa consumers requeue GROUP`. See `balsa manual queues/failed-jobs`.",
     }
-    /// A consumer group has missed records. Reset or delete the group, and keep records longer. See
-    /// docs/consumer-groups.md#added-partitions-and-deleted-records.
+    /// Records were deleted before a consumer group had read them. Reset or delete the group, and keep records longer.
+    /// See docs/consumer-groups.md#added-partitions-and-deleted-records.
     OffsetsTrimmed = "offsets_trimmed", NOTE => {
         text: "records were deleted before these consumer groups read them: {detail}; `balsa consumers reset` says where \
                a group resumes",
@@ -423,89 +440,96 @@ kinds! {
         text: "node {node} cannot write the dead letters of {log}: {detail}",
         advice: "The failed records wait, and many of them stop the queue. See `balsa manual queues/dead-letters`.",
     }
-    /// No user is known with whose permissions a queue could write its dead letters. See docs/queues.md#permissions.
+    /// A queue writes its dead letters with the permissions of the user who set them up. Permissions are on, but these
+    /// were set up without a login, so they are not written. See docs/queues.md#permissions.
     DeadLettersWithoutAuthor = "dead_letters_without_author", WARNING => {
         text: "the dead letters of these share groups are held, because they were set up without a login: {detail}",
         advice: "Set them again with `balsa consumers alter GROUP --dead-letters TOPIC`. \
                  See `balsa manual queues/permissions`.",
     }
-    /// A Protobuf schema is stored with its nested messages numbered differently from how Java clients number them. See
-    /// docs/schema-formats.md#message-indexes.
+    /// Release 0.4.0 has stored a Protobuf schema in which producers and Java consumers may number the nested messages
+    /// differently. See docs/schema-formats.md#message-indexes.
     SchemaIndexesDiffer = "schema_indexes_differ", NOTE => {
         text: "Java consumers may read a nested Protobuf message as another one, in these schemas from 0.4.0: {detail}",
         advice: "Run `balsa schema delete SUBJECT VERSION`, and register the schema again. \
                  See `balsa manual schema-formats/message-indexes`.",
     }
-    /// The locks and acknowledgements of a work queue take far more space in a partition than its records. See
-    /// docs/queues.md#retention.
+    /// The locks and acknowledgements of a work queue take more space in a partition than its retention by size allows,
+    /// and over three times as much as its records. See docs/queues.md#retention.
     QueueBookkeepingLarge = "queue_bookkeeping_large", WARNING.local() => {
         text: "locks and acknowledgements take {bytes} bytes in {log}, beyond its size limit and far more than its records",
         advice: "Trim the finished records, or set a retention by age. See `balsa manual queues/retention`.",
     }
-    /// An open transaction holds back the readers of committed records. See
+    /// A transaction has been open for at least 5 s, and holds back the readers of committed records. See
     /// docs/troubleshooting.md#a-transaction-holds-back-readers.
     TransactionOpen = "transaction_open", NOTE.local() => {
         text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; see `balsa \
                transaction list`",
     }
-    /// A transaction has held back the readers of committed records for a long time. See
+    /// A transaction has been open for at least 15 minutes, and holds back the readers of committed records. See
     /// docs/troubleshooting.md#a-transaction-holds-back-readers.
     TransactionStuck = "transaction_stuck", WARNING.local() => {
         text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; restart its \
                producer, or discard its records with `balsa transaction abort`",
     }
-    /// Some topics are copies that a mirror writes, so clients cannot append to them. See docs/mirror.md.
+    /// Some topics are copies that a mirror, `balsa restore --topic` or `balsa archive rebuild` fills. Clients cannot
+    /// append to them until they are promoted. See docs/mirror.md.
     TopicsMirrored = "topics_mirrored", NOTE => {
         text: "these topics are mirrored, and read-only: {detail}; see `balsa mirror status`",
     }
-    /// The source of a mirror has things that this cluster would lack after a promotion. See
-    /// docs/troubleshooting.md#a-mirror-lags.
+    /// The source of a mirror has something that this cluster would lack after a promotion, such as committed offsets
+    /// or ACLs.
     MirrorIncomplete = "mirror_incomplete", WARNING => {
         text: "a promotion would be incomplete: {detail}",
         advice: "Run `balsa mirror status`, and see `balsa manual mirror/the-report`.",
     }
-    /// A mirrored partition has not been up to date for some time. See docs/troubleshooting.md#a-mirror-lags.
+    /// The copy of a mirrored partition is at least a minute behind its source. See
+    /// docs/troubleshooting.md#a-mirror-lags.
     MirrorLagging = "mirror_lagging", WARNING.local() => {
         text: "the mirror of {log} lags by {age}; see `balsa mirror status`",
         advice: "Check that `balsa mirror run` is running and reaches the source.",
     }
-    /// A mirror cannot continue to copy a partition. See docs/troubleshooting.md#a-mirror-lags.
+    /// A mirror cannot continue to copy a partition. Until it can, no committed offsets are copied either.
     MirrorStopped = "mirror_stopped", WARNING.local() => {
         text: "the mirror of {log} has stopped: {detail}",
         advice: "See `balsa manual mirror/when-a-mirror-stops`.",
     }
-    /// A node cannot write to the archive, so records accumulate on the local disks. See
-    /// docs/troubleshooting.md#the-archive-lags-or-fails.
+    /// A node cannot upload or delete a partition's objects in the archive. Records that are not uploaded accumulate on
+    /// the local disks. The node also reports this if the partition's folder has objects that a clone of the cluster
+    /// wrote, and then deletes nothing there; see docs/archive.md#clusters-cloned-from-disk-snapshots.
     ArchiveFailing = "archive_failing", WARNING.local() => {
         text: "node {node} cannot upload or delete objects of {log}, of which {bytes} bytes are pending: {detail}",
         advice: "Fix the cause before the disks are full. See `balsa manual archive/when-the-store-fails`.",
     }
-    /// Uploads to the archive have not caught up for some time. See docs/troubleshooting.md#the-archive-lags-or-fails.
+    /// An upload of a partition to the archive has been due for at least a minute, although no failure is reported. See
+    /// docs/archive.md#when-the-store-fails.
     ArchiveLagging = "archive_lagging", WARNING.local() => {
         text: "the uploads of {log} have lagged for {age}, and {bytes} bytes wait on the local disks",
         advice: "This is normal after a large topic opts in. Check that PENDING falls in `balsa archive status`.",
     }
-    /// A node cannot read from the archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
+    /// A node cannot reach the archive's store, so it cannot serve records that are only in the archive.
     ArchiveUnreachable = "archive_unreachable", WARNING.local() => {
         text: "node {node} cannot read archived records: {detail}",
         advice: "Their readers wait. See `balsa manual archive/when-the-store-fails`.",
     }
-    /// An archived object is missing or has changed. See docs/troubleshooting.md#the-archive-lags-or-fails.
+    /// An archived object is missing or has changed.
     ArchiveDamaged = "archive_damaged", WARNING.local() => {
         text: "the archive of {log} is unreadable from offset {start}: {detail}",
         advice: "Run `balsa verify --archive`. See `balsa manual archive/damage`.",
     }
-    /// The objects of a deleted topic are still in the archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
+    /// A node has failed to delete the objects of a deleted topic, so they still take space in the archive. See
+    /// docs/archive.md#when-the-store-fails.
     ArchiveCleanupFailing = "archive_cleanup_failing", NOTE.local() => {
         text: "node {node} cannot delete the archived objects of a deleted topic: {detail}",
     }
     /// The archive has objects from before a recovery that the partition no longer lists. See
-    /// docs/troubleshooting.md#the-archive-lags-or-fails.
+    /// docs/archive.md#unsafe-recovery-of-an-archived-topic.
     ArchiveUnreleased = "archive_unreleased", NOTE.local() => {
         text: "objects of {log} from before a recovery are not listed ({count}), and may contain lost records; see \
                `balsa archive release --help`",
     }
-    /// The cluster was restored without its archive. See docs/troubleshooting.md#the-archive-lags-or-fails.
+    /// The cluster was restored without an archive, but has topics that are set to be archived. See
+    /// docs/archive.md#restoring-a-cluster-that-had-an-archive.
     ArchiveAbsent = "archive_absent", NOTE => {
         text: "this restored cluster has no archive, so local retention does not apply; see `balsa archive enable --help`",
     }
@@ -515,7 +539,8 @@ kinds! {
         text: "node {node} has run out of {detail}",
         advice: OVERLOAD,
     }
-    /// A node is short of a resource that its clients share. See docs/troubleshooting.md#overload.
+    /// A resource that a node's clients share is running short, so they may get smaller responses or wait briefly. See
+    /// docs/troubleshooting.md#overload.
     ResourceScarce = "resource_scarce", NOTE.local() => {
         text: "node {node} is short of {detail}",
         advice: OVERLOAD,
@@ -526,12 +551,13 @@ kinds! {
         text: "{detail} of appends wait on node {node} for its journal or its followers, above all for {log}",
         advice: OVERLOAD,
     }
-    /// A partition has reached its limit of idempotent Kafka producers. See docs/troubleshooting.md#overload.
+    /// A partition has reached its limit of idempotent Kafka producers, or of the producer sessions of Balsa's own API,
+    /// and refuses new ones. See docs/troubleshooting.md#overload.
     TooManyProducers = "too_many_producers", CRITICAL.local() => {
         text: "{log} has {count} recent producers, and refuses new ones; their owners, as seen by node {node}: {detail}",
         advice: "Make that application reuse its producer. An idle one is kept for an hour, to recognize its retries.",
     }
-    /// Leases take up much of the quota of the etcd keys. See docs/troubleshooting.md#overload.
+    /// Leases take over half of the quota of the key-value store. See docs/troubleshooting.md#overload.
     TooManyLeases = "too_many_leases", WARNING.local() => {
         text: "{count} leases take over half of the keys' quota; their owners, as seen by node {node}: {detail}",
         advice: "Make that application reuse or revoke its leases, or raise the quota with `balsa kv quota`.",
