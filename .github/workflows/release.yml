@@ -82,4 +82,4 @@ jobs:
         run: |
           source=$GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME
           gh release create "$GITHUB_REF_NAME" release/* --draft --verify-tag --title "Balsa ${GITHUB_REF_NAME#v}" \
-            --notes "See the [changelog]($source/CHANGELOG.md) and [how to install]($source/docs/install.md)."
+            --notes "See the [changelog]($source/docs/changelog.md) and [how to install]($source/docs/install.md)."

@@ -37,7 +37,7 @@ Examples:
 pub(super) struct ViewArgs {
     /// The topic
     topic: String,
-    /// Cache directory for views; safe to delete
+    /// Directory for views; a deleted view is rebuilt from the records that the topic still has
     #[arg(long, global = true, default_value = "balsa-views", value_name = "DIR")]
     dir: PathBuf,
     /// Use the cached view without catching up first

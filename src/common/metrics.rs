@@ -3,7 +3,7 @@
 //! Each update is one relaxed atomic operation, so every value is exact, but two values may be from slightly different
 //! moments. Values that can be computed at scrape time, such as the number of partitions led here, are not kept here.
 //!
-//! To add a metric, add a field here, a line in `src/http/table.rs` and a row in `docs/monitoring.md`.
+//! To add a metric, add a field here and a line in `src/http/table.rs`, and regenerate `docs/reference/metrics.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

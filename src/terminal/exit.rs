@@ -19,8 +19,9 @@ pub(super) const NOT_FOUND: u8 = 3;
 /// a required fence is missing, the index is unusable, the producer session is lost, or a receipt's record is lost or
 /// replaced. For keys and locks: a lock is lost or busy, an election has another number of shards, the condition of `kv
 /// txn` is false, or `kv import` finds a differing key or a lower revision. For transactions: the transaction is
-/// fenced, or there is none to abort. For schemas: the schema is incompatible, or still referenced. In administration:
-/// a step of `certificate rotate` comes too early, a recovery needs `--force`, or a move was superseded.
+/// fenced, or there is none to abort. For schemas: the schema is incompatible or still referenced, or the registry's
+/// mode forbids the change. In administration: a step of `certificate rotate` comes too early, a recovery needs
+/// `--force`, or a move was superseded.
 pub(super) const PRECONDITION: u8 = 4;
 /// The cluster is unavailable. The operation did not happen, and is safe to retry. For `verify`: no fault was found,
 /// but a replica could not be compared.

@@ -280,7 +280,7 @@ impl<S: StateMachine> Hosted<S> {
             Err(rejection @ StepRejection::Forked { .. }) => {
                 self.forked_from = Some(from);
                 warn!(node.log, "the log has forked"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
-                    "advice" => "see `balsa manual troubleshooting/an-older-copy-of-a-directory`");
+                    "advice" => "see `balsa manual troubleshooting/an-undetected-older-copy`");
             }
             Err(rejection) if !rejection.is_ordinary() => {
                 warn!(node.log, "Raft message rejected"; "peer" => %from, "group" => %self.group, "reason" => %rejection,

@@ -352,7 +352,7 @@ kinds! {
     LogForked = "log_forked", CRITICAL.local() => {
         text: "{log} has forked: node {node} has committed entries that its leader, node {peer}, lacks",
         advice: "Keep the data directories of all nodes, and see \
-                 `balsa manual troubleshooting/an-older-copy-of-a-directory`.",
+                 `balsa manual troubleshooting/an-undetected-older-copy`.",
     }
     /// A replica has computed a state from the log that differs from the majority's. See
     /// docs/troubleshooting.md#states-that-differ.
