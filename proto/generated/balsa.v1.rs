@@ -2389,7 +2389,7 @@ pub mod access_change {
         ReplaceOldSecret(bool),
     }
 }
-/// An identity provider whose JSON Web Tokens the cluster accepts. See docs/reference/identity-providers.md.
+/// An identity provider whose JSON Web Tokens the cluster accepts. See docs/identity-providers.md.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Issuer {
@@ -3382,7 +3382,7 @@ pub mod topics_client {
                 .insert(GrpcMethod::new("balsa.v1.Topics", "DescribeTopic"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// Changes a topic's limits, or adds partitions; partitions are never taken away.
+        /// Changes a topic's settings, or adds partitions. Partitions cannot be removed.
         pub async fn alter_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::AlterTopicRequest>,
@@ -3403,7 +3403,7 @@ pub mod topics_client {
                 .insert(GrpcMethod::new("balsa.v1.Topics", "AlterTopic"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// Deletes a topic and all its records, for good.
+        /// Permanently deletes a topic and all its records.
         pub async fn delete_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteTopicRequest>,
@@ -3555,12 +3555,12 @@ pub mod topics_server {
             &self,
             request: tonic::Request<super::DescribeTopicRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::Topic>, tonic::Status>> + std::marker::Send;
-        /// Changes a topic's limits, or adds partitions; partitions are never taken away.
+        /// Changes a topic's settings, or adds partitions. Partitions cannot be removed.
         fn alter_topic(
             &self,
             request: tonic::Request<super::AlterTopicRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::Topic>, tonic::Status>> + std::marker::Send;
-        /// Deletes a topic and all its records, for good.
+        /// Permanently deletes a topic and all its records.
         fn delete_topic(
             &self,
             request: tonic::Request<super::DeleteTopicRequest>,
@@ -3905,7 +3905,7 @@ pub mod log_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Appends one batch. Answers once a majority holds it durably and it is applied.
+        /// Appends one batch. Responds once a majority has stored it durably and it is applied.
         pub async fn append(
             &mut self,
             request: impl tonic::IntoRequest<super::AppendRequest>,
@@ -3974,7 +3974,8 @@ pub mod log_client {
             req.extensions_mut().insert(GrpcMethod::new("balsa.v1.Log", "Read"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Start and tail of a partition. The tail is linearizable unless a stale one is asked for.
+        /// A partition's start offset, and its tail, which is the next offset to be written. The tail is linearizable unless the request
+        /// allows a stale one.
         pub async fn tail(
             &mut self,
             request: impl tonic::IntoRequest<super::TailRequest>,
@@ -4109,7 +4110,7 @@ pub mod log_server {
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LogServer.
     pub trait Log: std::marker::Send + std::marker::Sync + 'static {
-        /// Appends one batch. Answers once a majority holds it durably and it is applied.
+        /// Appends one batch. Responds once a majority has stored it durably and it is applied.
         fn append(
             &self,
             request: tonic::Request<super::AppendRequest>,
@@ -4141,7 +4142,8 @@ pub mod log_server {
             &self,
             request: tonic::Request<super::ReadRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>> + std::marker::Send;
-        /// Start and tail of a partition. The tail is linearizable unless a stale one is asked for.
+        /// A partition's start offset, and its tail, which is the next offset to be written. The tail is linearizable unless the request
+        /// allows a stale one.
         fn tail(
             &self,
             request: tonic::Request<super::TailRequest>,
@@ -4474,8 +4476,8 @@ pub mod records_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Plain records, for those without a codec for record batches. It is the same log: what is appended here `Log` reads, and the other way
-    /// round. `Log` takes far more records a second.
+    /// Plain records, for clients without a codec for record batches. `Records` and `Log` use the same log, so each reads what the other
+    /// appends. `Log` handles far more records per second.
     #[derive(Debug, Clone)]
     pub struct RecordsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4556,7 +4558,7 @@ pub mod records_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Appends records to one partition, in order: all of them, or none. Answers once a majority holds them durably and they are applied.
+        /// Appends records to one partition, in order: all of them, or none. Responds once a majority has stored them durably and they are applied.
         pub async fn append_records(
             &mut self,
             request: impl tonic::IntoRequest<super::AppendRecordsRequest>,
@@ -4578,7 +4580,7 @@ pub mod records_client {
                 .insert(GrpcMethod::new("balsa.v1.Records", "AppendRecords"));
             self.inner.unary(req, path, codec).await
         }
-        /// Reads records: exactly those asked for, as many as one answer holds. `next_offset` is where to read on.
+        /// Reads exactly the requested records, as many as fit in one response. The next read continues at `next_offset`.
         pub async fn read_records(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadRecordsRequest>,
@@ -4662,12 +4664,12 @@ pub mod records_server {
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RecordsServer.
     pub trait Records: std::marker::Send + std::marker::Sync + 'static {
-        /// Appends records to one partition, in order: all of them, or none. Answers once a majority holds them durably and they are applied.
+        /// Appends records to one partition, in order: all of them, or none. Responds once a majority has stored them durably and they are applied.
         fn append_records(
             &self,
             request: tonic::Request<super::AppendRecordsRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::Receipt>, tonic::Status>> + std::marker::Send;
-        /// Reads records: exactly those asked for, as many as one answer holds. `next_offset` is where to read on.
+        /// Reads exactly the requested records, as many as fit in one response. The next read continues at `next_offset`.
         fn read_records(
             &self,
             request: tonic::Request<super::ReadRecordsRequest>,
@@ -4689,8 +4691,8 @@ pub mod records_server {
             request: tonic::Request<super::ReadKeyRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::ReadKeyResponse>, tonic::Status>> + std::marker::Send;
     }
-    /// Plain records, for those without a codec for record batches. It is the same log: what is appended here `Log` reads, and the other way
-    /// round. `Log` takes far more records a second.
+    /// Plain records, for clients without a codec for record batches. `Records` and `Log` use the same log, so each reads what the other
+    /// appends. `Log` handles far more records per second.
     #[derive(Debug)]
     pub struct RecordsServer<T> {
         inner: Arc<T>,
@@ -4961,7 +4963,7 @@ pub mod producers_client {
                 .insert(GrpcMethod::new("balsa.v1.Producers", "OpenSession"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// Forgets a session, so that its place is free at once. A late retry of one of its batches is refused, never doubled.
+        /// Closes a session, which then no longer counts towards the limit. A late retry of one of its batches is refused, never duplicated.
         pub async fn close_session(
             &mut self,
             request: impl tonic::IntoRequest<super::CloseSessionRequest>,
@@ -5005,7 +5007,7 @@ pub mod producers_server {
             &self,
             request: tonic::Request<super::OpenSessionRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::Session>, tonic::Status>> + std::marker::Send;
-        /// Forgets a session, so that its place is free at once. A late retry of one of its batches is refused, never doubled.
+        /// Closes a session, which then no longer counts towards the limit. A late retry of one of its batches is refused, never duplicated.
         fn close_session(
             &self,
             request: tonic::Request<super::CloseSessionRequest>,
@@ -5163,7 +5165,7 @@ pub mod consumers_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Groups of consumers that share topics, and how far each has come. Kafka's clients use the same ones.
+    /// Consumer groups and their committed offsets. Kafka's clients use the same groups.
     #[derive(Debug, Clone)]
     pub struct ConsumersClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5388,7 +5390,7 @@ pub mod consumers_server {
             tonic::Status,
         >> + std::marker::Send;
     }
-    /// Groups of consumers that share topics, and how far each has come. Kafka's clients use the same ones.
+    /// Consumer groups and their committed offsets. Kafka's clients use the same groups.
     #[derive(Debug)]
     pub struct ConsumersServer<T> {
         inner: Arc<T>,
@@ -6628,7 +6630,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("balsa.v1.Cluster", "WatchCatalog"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Asks a partition's leader to hand over to the replica on another node.
+        /// Asks a partition's leader to transfer leadership to the replica on another node.
         pub async fn transfer_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferLeaderRequest>,
@@ -6653,7 +6655,7 @@ pub mod cluster_client {
             crate::shared::call(&mut self.inner, req, path).await
         }
         /// Verifies a range of a log on this node's disk, and returns its digest. The call is never forwarded: ask
-        /// each node for the same stretch, and compare. UNAVAILABLE if the node has no replica.
+        /// each node for the same range, and compare. UNAVAILABLE if the node has no replica.
         pub async fn verify(
             &mut self,
             request: impl tonic::IntoRequest<super::VerifyRequest>,
@@ -6671,8 +6673,8 @@ pub mod cluster_client {
             req.extensions_mut().insert(GrpcMethod::new("balsa.v1.Cluster", "Verify"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// Part of this node's copy of a log, in the layout of docs/formats.md, for `balsa backup`. The call is never forwarded.
-        /// UNAVAILABLE if the node has no replica.
+        /// Part of this node's copy of a log, as it is stored on disk, for `balsa backup`. The call is never forwarded.
+        /// UNAVAILABLE if the node has no replica. See docs/formats.md.
         pub async fn copy_log(
             &mut self,
             request: impl tonic::IntoRequest<super::CopyLogRequest>,
@@ -6815,7 +6817,7 @@ pub mod cluster_server {
             tonic::Response<Self::WatchCatalogStream>,
             tonic::Status,
         >> + std::marker::Send;
-        /// Asks a partition's leader to hand over to the replica on another node.
+        /// Asks a partition's leader to transfer leadership to the replica on another node.
         fn transfer_leader(
             &self,
             request: tonic::Request<super::TransferLeaderRequest>,
@@ -6824,13 +6826,13 @@ pub mod cluster_server {
             tonic::Status,
         >> + std::marker::Send;
         /// Verifies a range of a log on this node's disk, and returns its digest. The call is never forwarded: ask
-        /// each node for the same stretch, and compare. UNAVAILABLE if the node has no replica.
+        /// each node for the same range, and compare. UNAVAILABLE if the node has no replica.
         fn verify(
             &self,
             request: tonic::Request<super::VerifyRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status>> + std::marker::Send;
-        /// Part of this node's copy of a log, in the layout of docs/formats.md, for `balsa backup`. The call is never forwarded.
-        /// UNAVAILABLE if the node has no replica.
+        /// Part of this node's copy of a log, as it is stored on disk, for `balsa backup`. The call is never forwarded.
+        /// UNAVAILABLE if the node has no replica. See docs/formats.md.
         fn copy_log(
             &self,
             request: tonic::Request<super::CopyLogRequest>,
@@ -7198,7 +7200,7 @@ pub mod nodes_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Takes a node in: a new one, or the next life of one whose directory is gone. Asked by a node that starts.
+        /// Admits a new node, or the replacement of one whose data directory is lost. The node calls it when it starts.
         pub async fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
@@ -7337,7 +7339,7 @@ pub mod nodes_server {
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NodesServer.
     pub trait Nodes: std::marker::Send + std::marker::Sync + 'static {
-        /// Takes a node in: a new one, or the next life of one whose directory is gone. Asked by a node that starts.
+        /// Admits a new node, or the replacement of one whose data directory is lost. The node calls it when it starts.
         fn join(
             &self,
             request: tonic::Request<super::JoinRequest>,
@@ -7974,7 +7976,7 @@ pub mod access_client {
                 .insert(GrpcMethod::new("balsa.v1.Access", "DescribeAccess"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// Makes all changes or none. Waits some seconds until they hold on every node, and names the other nodes.
+        /// Makes all changes or none. Waits a few seconds for every node to apply them, and names the nodes that have not.
         pub async fn change_access(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeAccessRequest>,
@@ -7998,7 +8000,7 @@ pub mod access_client {
                 .insert(GrpcMethod::new("balsa.v1.Access", "ChangeAccess"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// A token for a caller that came with its password.
+        /// Returns a token for a caller that has authenticated with its password.
         pub async fn issue_token(
             &mut self,
             request: impl tonic::IntoRequest<super::IssueTokenRequest>,
@@ -8090,7 +8092,7 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::DescribeAccessRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::AccessRules>, tonic::Status>> + std::marker::Send;
-        /// Makes all changes or none. Waits some seconds until they hold on every node, and names the other nodes.
+        /// Makes all changes or none. Waits a few seconds for every node to apply them, and names the nodes that have not.
         fn change_access(
             &self,
             request: tonic::Request<super::ChangeAccessRequest>,
@@ -8098,7 +8100,7 @@ pub mod access_server {
             tonic::Response<super::ChangeAccessResponse>,
             tonic::Status,
         >> + std::marker::Send;
-        /// A token for a caller that came with its password.
+        /// Returns a token for a caller that has authenticated with its password.
         fn issue_token(
             &self,
             request: tonic::Request<super::IssueTokenRequest>,

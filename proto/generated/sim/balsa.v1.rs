@@ -2228,7 +2228,7 @@ pub mod access_change {
         ReplaceOldSecret(bool),
     }
 }
-/// An identity provider whose JSON Web Tokens the cluster accepts. See docs/reference/identity-providers.md.
+/// An identity provider whose JSON Web Tokens the cluster accepts. See docs/identity-providers.md.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Issuer {
     /// its users are named NAME:USER
