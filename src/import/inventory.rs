@@ -87,7 +87,7 @@ impl Item {
             (Item::Fences, Balsa | Backup | Archive) => Carried(FENCES),
             (Item::AppendTimes, Kafka) => Other("none; timestamps stand in"),
             (Item::AppendTimes, Balsa | Backup | Archive) => Other("carried"),
-            (Item::RightToWrite, Kafka) => Other("stays"),
+            (Item::RightToWrite, Kafka) => Other("none; the source stays writable"),
             (Item::RightToWrite, Balsa) => CarriedWith("--move", SOURCE),
             (Item::RightToWrite, Backup | Archive) => Absent,
         }

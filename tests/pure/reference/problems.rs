@@ -20,7 +20,7 @@ fn meaning(name: &str) -> String {
     lines.join(" ")
 }
 
-/// Turns `docs/PAGE.md#SECTION` and `balsa manual PAGE/SECTION` into links. The section is optional.
+/// Turns the path of a page with an anchor, and `balsa manual PAGE/SECTION`, into links. The section is optional.
 fn linked(text: &str) -> String {
     let citation = r"docs/([\w/-]+)\.md(?:#([\w-]+))?|`balsa manual ([\w-]+)(?:/([\w-]+))?`";
     let link = |found: &Captures<'_>| {
