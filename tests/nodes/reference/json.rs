@@ -83,6 +83,6 @@ async fn the_shapes_are_current() {
         }
         let mut table = String::from("| command | fields |\n|---|---|\n");
         table.extend(outputs.iter().map(|(title, lines)| rows(title.trim_end(), lines)));
-        super::page::assert_current("docs/reference/json.md", region, &table);
+        crate::support::reference::assert_current("docs/reference/json.md", region, &table);
     }
 }

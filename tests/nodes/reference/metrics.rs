@@ -92,7 +92,7 @@ async fn the_page_is_current() {
             let labels = Vec::from_iter(labels.iter().map(|label| format!("`{label}`"))).join(", ");
             table += &format!("| `{name}`{mark} | {kind} | {labels} | {help} |\n");
         }
-        super::page::assert_current("docs/reference/metrics.md", region, &table);
+        crate::support::reference::assert_current("docs/reference/metrics.md", region, &table);
     }
 
     let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));

@@ -2,5 +2,3 @@
 
 mod json;
 mod metrics;
-#[path = "../../support/reference.rs"]
-mod page;
