@@ -107,7 +107,7 @@ The exit code is 8 if it is not safe. Unlike `balsa status --check`, this permit
 stopping the node that has the problem.
 
 Example:
-  balsa node can-stop 2 && systemctl restart balsa@node")]
+  balsa node can-stop 2 && ssh root@db2.example.org systemctl restart balsa@node")]
     CanStop {
         /// The node id
         node: u32,
