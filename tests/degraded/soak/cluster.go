@@ -176,6 +176,13 @@ func (c *cluster) status(node int) (parsed status) {
 	return parsed
 }
 
+func (c *cluster) awaitLevel(level int) {
+	for _, node := range c.nodes {
+		until(fmt.Sprint("node ", node, " is at feature level ", level), func() bool { return c.status(node).Level == level })
+	}
+	say("%s is at feature level %d", c.name, level)
+}
+
 // awaitHealth fails the status check unless all is well on every node within the limit.
 func (c *cluster) awaitHealth(limit time.Duration) {
 	var problems []string

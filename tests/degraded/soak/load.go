@@ -25,6 +25,15 @@ var allowances = map[string]time.Duration{
 	// A holder whose unlock fails keeps the lock until its lease expires.
 	"lock":  leaseSeconds * time.Second,
 	"watch": leaseSeconds * time.Second,
+	// One producer writes to both partitions in turn, and may have to find a new leader for each.
+	"indexed": requestTimeout,
+	// A request that began before the fault, and one that began before the cluster had recovered.
+	"lookup": 2 * requestTimeout,
+	// Up to three requests in a row, each of which may try a faulty node first.
+	"condition": 3 * requestTimeout,
+	"fence":     3 * requestTimeout,
+	// The producer's own pause, and a poll that began before the fault.
+	"large": largePause + requestTimeout,
 }
 
 // progress has the longest pause of each client and partition, by a name that begins with its kind.
@@ -69,10 +78,20 @@ type load struct {
 	writing, reading         context.Context
 	stopWriting, stopReading context.CancelFunc
 	writers, readers         sync.WaitGroup
+
+	// What the applications of feature level 7 have sent and seen, by topic.
+	profiles           *profiles
+	accounts, sequence *history
+	invoices           *fences
+	large              largeRecords
 }
 
 func startLoad(c *cluster) *load {
 	l := &load{cluster: c, ledger: newLedger(), progress: progress{last: map[string]time.Time{}, longest: map[string]time.Duration{}}}
+	l.profiles = newProfiles()
+	l.accounts = newHistory("accounts", "condition")
+	l.sequence = newHistory("sequence", "condition")
+	l.invoices = &fences{history: newHistory("invoices", "fence")}
 	l.writing, l.stopWriting = context.WithCancel(context.Background())
 	l.reading, l.stopReading = context.WithCancel(context.Background())
 	// Kafka's workers would start a new queue at its end.
@@ -129,6 +148,9 @@ func (l *load) finish() {
 	var missing string
 	if !within(2*time.Minute, func() bool { missing = l.ledger.unread(); return missing == "" && !l.cluster.lags("processors") }) {
 		fail("lost", "the readers have not finished: %s", missing)
+	}
+	if !within(time.Minute, l.large.isRead) {
+		fail("batch", "the reader of large has not finished")
 	}
 	l.stopReading()
 	l.readers.Wait()

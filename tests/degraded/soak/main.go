@@ -22,6 +22,10 @@ iproute2, nftables and strace, and an otherwise idle machine. The seed repeats t
 not their timing. The run ends with a failover to the standby, and a restore. The exit code is 1 if a check fails:
 
   lost, doubled               an acknowledged record, result, job, value or change is missing, or appears twice
+  lookup                      a lookup by key is not linearizable, or disagrees with the log
+  condition                   a version or an expected offset has no winner or two, or a retry has another outcome
+  fence                       a lower token follows a higher one, a refused append is stored, or the highest is refused
+  batch                       a large batch is missing, doubled or changed
   stalled                     a kind of client did not resume in time, or a lock was lost
   status                      it does not name a fault, or still names one after its end
   memory, descriptors, disk   they keep growing; only runs of about ten minutes or more can tell
@@ -40,7 +44,7 @@ var (
 	}{byCheck: map[string]int{}}
 )
 
-var checks = []string{"lost", "doubled", "stalled", "status", "memory", "descriptors", "disk"}
+var checks = []string{"lost", "doubled", "lookup", "condition", "fence", "batch", "stalled", "status", "memory", "descriptors", "disk"}
 
 func say(format string, values ...any) {
 	fmt.Printf("%s %5.0f s  %s\n", time.Now().UTC().Format("15:04:05"), time.Since(began).Seconds(), fmt.Sprintf(format, values...))
@@ -86,16 +90,20 @@ func run() {
 	s.setUp()
 	s.load = startLoad(s.primary)
 	s.upgrade()
+	s.load.startLevel7()
 	if *sabotage {
 		s.sabotage()
 	}
 	for !*sabotage && time.Since(began) < *duration {
 		s.play(s.draw())
 		s.samples = append(s.samples, s.measure())
+		s.load.large.reread(s.primary)
 	}
 	checkGrowth(s.samples)
+	s.load.large.keep(s.primary)
 	s.load.finish()
 	s.load.verify(s.primary, true)
+	s.load.verifyLevel7(s.primary)
 	s.primary.must("backup %s", backups)
 	s.failOver()
 	s.restore()

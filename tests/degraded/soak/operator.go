@@ -17,6 +17,12 @@ import (
 
 const mirrorOptions = "--from-config source.properties --topics events|results|jobs|table --accept acls"
 
+// The feature levels of release 0.6.0, which `run` builds, and of this code.
+const (
+	releaseLevel = 6
+	currentLevel = 7
+)
+
 func (s *soak) setUp() {
 	lab.Build(8)
 	lab.Check(os.MkdirAll("store/bucket", 0o700))
@@ -40,6 +46,7 @@ func (s *soak) startMirror() {
 
 // upgrade includes a crash while versions are mixed. The release promises nothing under the other faults.
 func (s *soak) upgrade() {
+	s.primary.awaitLevel(releaseLevel)
 	crashAfter := s.random.IntN(4)
 	for count, index := range s.random.Perm(5) {
 		s.play(episode{action: action{"upgrade", (*soak).upgradeNode}, target: index + 1})
@@ -47,7 +54,7 @@ func (s *soak) upgrade() {
 			s.play(episode{fault: faults[0], victim: 1 + s.random.IntN(5), lasts: 10 * time.Second})
 		}
 	}
-	until("the feature level rises", func() bool { return s.primary.status(1).Level == s.standby.status(6).Level })
+	s.primary.awaitLevel(currentLevel)
 	s.primary.must("archive enable s3://bucket/archive --deletion-delay 1m")
 }
 
@@ -74,7 +81,8 @@ func (s *soak) replace(it episode) {
 }
 
 func (s *soak) move(it episode) {
-	topic := []string{"events", "results", "jobs", "table"}[it.target%4]
+	topics := []string{"events", "results", "jobs", "table", "profiles", "accounts", "sequence", "invoices", "large"}
+	topic := topics[(5*it.victim+it.target)%len(topics)]
 	s.primary.eventually("partition move %s --partition %d --to %d,%d,%d", topic, it.order[3]%2, it.order[0]+1, it.order[1]+1, it.order[2]+1)
 }
 
@@ -120,5 +128,6 @@ func (s *soak) restore() {
 	}
 	restored.awaitHealth(time.Minute)
 	s.load.verify(restored, true)
+	s.load.verifyLevel7(restored)
 	s.load.resume(restored)
 }

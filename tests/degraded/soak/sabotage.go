@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -31,6 +32,7 @@ func (s *soak) sabotage() {
 		lab.Check(kafka.ProduceSync(context.Background(), &kgo.Record{Topic: "results", Key: text(0)}).FirstErr())
 	}
 	s.primary.must("topic trim jobs --partition 0 --before 3")
+	s.load.sabotageLevel7(kafka)
 
 	for round := range 9 {
 		for range 60 {
@@ -42,4 +44,36 @@ func (s *soak) sabotage() {
 		lab.Shell("fallocate --length 200M %s", s.primary.file("data%d/ballast%d", s.survivor, round))
 		s.samples = append(s.samples, s.measure())
 	}
+}
+
+func (l *load) sabotageLevel7(kafka *kgo.Client) {
+	// A cache answers a lookup with a record that has been replaced.
+	client := l.cluster.http(address(1))
+	defer client.close()
+	var cached response
+	until("a profile is found", func() bool {
+		cached = l.profiles.lookUp(1, 0, client.send)
+		return cached.status == http.StatusOK
+	})
+	until("the profile changes", func() bool {
+		newer := l.profiles.lookUp(1, 0, client.send)
+		return newer.status == http.StatusOK && newer.place() != cached.place()
+	})
+	l.profiles.lookUp(1, 0, func(request) response { return cached })
+
+	// Two rivals leave out their condition.
+	pair := l.rivals(l.accounts)
+	defer pair.close()
+	pair.race(request{method: http.MethodPut, path: keyPath("accounts", "unguarded")}, noOffset)
+
+	// A writer with an outdated token leaves out its fence, in both partitions.
+	writer := l.appender(l.invoices.history, false)
+	defer writer.close()
+	for partition := range fewPartitions {
+		writer.submit(request{method: http.MethodPost, path: fmt.Sprint("/topics/invoices/records?partition=", partition)}, 0)
+	}
+
+	// A large batch appears a second time.
+	copied := &kgo.Record{Topic: "large", Key: text(0), Value: largeValue(place{})}
+	lab.Check(kafka.ProduceSync(context.Background(), copied).FirstErr())
 }
