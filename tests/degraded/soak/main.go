@@ -79,6 +79,7 @@ type soak struct {
 	primary, standby *cluster
 	mirror           *process
 	load             *load
+	isUpgraded       bool
 	// It is not restarted after the upgrade, so that a leak in it would show.
 	survivor int
 	samples  []sample

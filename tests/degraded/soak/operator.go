@@ -41,7 +41,12 @@ func (s *soak) setUp() {
 }
 
 func (s *soak) startMirror() {
-	s.mirror = start("mirror", s.standby.command(context.Background(), s.standby.servers(), "mirror run %s", mirrorOptions))
+	options := mirrorOptions
+	if !s.isUpgraded {
+		// The release's feature level does not let a mirror read them.
+		options += " --accept sessions"
+	}
+	s.mirror = start("mirror", s.standby.command(context.Background(), s.standby.servers(), "mirror run %s", options))
 }
 
 // upgrade includes a crash while versions are mixed. The release promises nothing under the other faults.
@@ -55,6 +60,8 @@ func (s *soak) upgrade() {
 		}
 	}
 	s.primary.awaitLevel(currentLevel)
+	s.isUpgraded = true
+	s.restartMirror(episode{})
 	s.primary.must("archive enable s3://bucket/archive --deletion-delay 1m")
 }
 
